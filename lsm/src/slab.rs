@@ -219,6 +219,7 @@ impl Inner {
 impl Piece {
     /// The bytes as words of 64 bits; their order within a word is the machine's.
     #[must_use]
+    #[inline]
     pub(crate) fn words(&self) -> &[u64] {
         // SAFETY: the piece is aligned to 4 KiB, a multiple of 8 bytes long, initialized, and borrowed as `self` is.
         unsafe { std::slice::from_raw_parts(self.at.as_ptr().cast(), self.bytes / 8) }

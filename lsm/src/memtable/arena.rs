@@ -7,16 +7,18 @@
 //! | 0 | 8 | timestamp |
 //! | 8 | 4 | the version before this one, or none |
 //! | 12 | 4 | in the first version of its key (the anchor): the newest version; in others: the anchor |
-//! | 16 | 4 | length of the key (31 bits), whether it was read in this memtable (bit 31) |
+//! | 16 | 4 | length of the key (30 bits), whether it has spare room (bit 30), whether it was read in this memtable (bit 31) |
 //! | 20 | 4 | length of the value (28 bits), anchor flag (bit 28), cell tag (bits 29 to 31) |
 //! | 24 | | key, value |
+//! | next multiple of 8 | 4 | if it has spare room: the bytes from here to the end of that room |
 
 use crate::cell::{Cell, CellTag};
 use crate::ids::Timestamp;
 use crate::slab::{PIECE_BYTES_MIN, Piece, REGION_BYTES, Slab, prefetch};
 
 /// Where an entry starts: 14 bits of chunk, 18 bits of offset in units of 8 bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Later entries are greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ref(pub u32);
 
 impl Ref {
@@ -27,7 +29,7 @@ impl Ref {
 const OFFSET_BITS: u32 = (REGION_BYTES / UNIT).ilog2();
 const UNIT: usize = 8;
 const CHUNKS_MAX: usize = 1 << (32 - OFFSET_BITS);
-const HEADER_BYTES: usize = 24;
+pub(super) const HEADER_BYTES: usize = 24;
 const VALUE_BITS: u32 = 28;
 const ANCHOR_BIT: u32 = 1 << VALUE_BITS;
 
@@ -35,7 +37,9 @@ const ANCHOR_BIT: u32 = 1 << VALUE_BITS;
 const PREFETCHED_BYTES: usize = 3 * 64;
 /// Free memory is prefetched this far ahead of the last entry.
 const AHEAD_BYTES: usize = 2048;
-const KEY_BITS: u32 = 31;
+const KEY_BITS: u32 = 30;
+const SPARE_BIT: u32 = 1 << KEY_BITS;
+const READ_BIT: u32 = SPARE_BIT << 1;
 
 /// The largest value of a cell, in bytes.
 pub(super) const VALUE_BYTES_MAX: usize = (1 << VALUE_BITS) - 1;
@@ -79,8 +83,8 @@ impl Arena {
         let was_read = older != Ref::NONE && self.entry(older).was_read();
         let (this, bytes) = self.reserve(HEADER_BYTES + key.len() + value.len());
         let (is_anchor, link) = if anchor == Ref::NONE { (ANCHOR_BIT, this) } else { (0, anchor) };
-        let key_len =
-            u32::try_from(key.len()).expect("keys are far below 2 GiB") | u32::from(was_read) << KEY_BITS;
+        assert!(key.len() < 1 << KEY_BITS, "keys are far below 1 GiB");
+        let key_len = key.len() as u32 | if was_read { READ_BIT } else { 0 };
         let value_len = u32::try_from(value.len()).expect("checked above");
         bytes[..8].copy_from_slice(&at.0.to_le_bytes());
         bytes[8..12].copy_from_slice(&older.0.to_le_bytes());
@@ -91,6 +95,37 @@ impl Arena {
         bytes[HEADER_BYTES..HEADER_BYTES + key.len()].copy_from_slice(key);
         bytes[HEADER_BYTES + key.len()..].copy_from_slice(value);
         this
+    }
+
+    /// Gives the last entry up to `bytes` of room to grow.
+    pub fn add_spare(&mut self, last: Ref, bytes: usize) {
+        let (chunk, offset) = split(last);
+        let chunk = &mut self.chunks[chunk];
+        let spare = bytes.next_multiple_of(UNIT).min(chunk.len() - self.next);
+        set_spare(&mut chunk[offset..], self.next - offset, spare);
+        self.next += spare;
+    }
+
+    /// Replaces the timestamp and the cell of an entry. Returns false if the cell does not fit.
+    #[inline]
+    pub fn overwrite(&mut self, this: Ref, at: Timestamp, cell: Cell<'_>) -> bool {
+        let ((chunk, offset), value) = (split(this), cell.bytes());
+        let bytes = &mut self.chunks[chunk][offset..];
+        let entry = Entry { bytes };
+        let (start, packed) = (HEADER_BYTES + entry.key_len(), entry.u32_at(20));
+        let old_end = (start + (packed & (ANCHOR_BIT - 1)) as usize).next_multiple_of(UNIT);
+        let end = (start + value.len()).next_multiple_of(UNIT);
+        if end != old_end {
+            let old_spare = if entry.u32_at(16) & SPARE_BIT == 0 { 0 } else { entry.u32_at(old_end) };
+            let Some(spare) = (old_end + old_spare as usize).checked_sub(end) else { return false };
+            set_spare(bytes, end, spare);
+        }
+        assert!(value.len() <= VALUE_BYTES_MAX, "a value of {} bytes", value.len());
+        let packed = value.len() as u32 | packed & ANCHOR_BIT | (cell.tag() as u32) << (VALUE_BITS + 1);
+        bytes[20..24].copy_from_slice(&packed.to_le_bytes());
+        bytes[..8].copy_from_slice(&at.0.to_le_bytes());
+        bytes[start..start + value.len()].copy_from_slice(value);
+        true
     }
 
     /// Notes in `anchor` that `newest` is the newest version of its key.
@@ -109,7 +144,10 @@ impl Arena {
     pub fn entry(&self, at: Ref) -> Entry<'_> {
         debug_assert_ne!(at, Ref::NONE);
         let (chunk, offset) = split(at);
-        Entry { bytes: &self.chunks[chunk][offset..] }
+        let bytes = &self.chunks[chunk][offset..];
+        // This spares each field its own check.
+        assert!(bytes.len() >= HEADER_BYTES);
+        Entry { bytes }
     }
 
     /// Asks for the cache lines of a short entry.
@@ -119,6 +157,14 @@ impl Arena {
         if let Some(chunk) = self.chunks.get(chunk) {
             prefetch_lines(chunk.as_ptr().wrapping_add(offset));
         }
+    }
+
+    /// Asks for the further cache lines of a [long](is_long) entry, as far as a page of a collection reaches.
+    #[inline]
+    pub fn prefetch_rest(&self, at: Ref) {
+        let (chunk, offset) = split(at);
+        let start = self.chunks[chunk].as_ptr().wrapping_add(offset);
+        (1..3).for_each(|part| prefetch_lines(start.wrapping_add(part * PREFETCHED_BYTES)));
     }
 
     fn reserve(&mut self, bytes: usize) -> (Ref, &mut [u8]) {
@@ -149,6 +195,20 @@ impl Arena {
         self.bytes += chunk.len();
         self.chunks.push(chunk);
         self.next = start;
+    }
+}
+
+pub(super) fn is_long(cell: Cell<'_>) -> bool {
+    cell.bytes().len() > PREFETCHED_BYTES
+}
+
+/// Records the spare room of an entry, which begins at `end`.
+fn set_spare(entry: &mut [u8], end: usize, spare: usize) {
+    const FLAG: u8 = SPARE_BIT.to_le_bytes()[3];
+    entry[19] &= !FLAG;
+    if spare > 0 {
+        entry[19] |= FLAG;
+        entry[end..end + 4].copy_from_slice(&(spare as u32).to_le_bytes());
     }
 }
 

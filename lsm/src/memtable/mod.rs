@@ -16,7 +16,7 @@
 //! | put of a new key, one by one, page faults included | 1240 |
 //!
 //! Invariants: the versions of a key fall in timestamp from the newest to the first; every key is in both indexes;
-//! entries never move while the memtable lives, and the value of an entry never changes.
+//! entries never move while the memtable lives, and only the newest entry of a key is ever overwritten.
 
 mod arena;
 mod cursor;
@@ -38,6 +38,9 @@ use crate::cell::Cell;
 use crate::ids::Timestamp;
 use crate::slab::Slab;
 
+/// The least and the most room that a value gets after it has outgrown its entry.
+const SPARE_BYTES: [usize; 2] = [64, 512];
+
 /// See the module page.
 pub(crate) struct Memtable {
     inner: RefCell<Inner>,
@@ -53,6 +56,12 @@ struct Inner {
     rows: usize,
     /// Rises with every new key: spots of the ordered index are valid for one stamp.
     stamp: u64,
+    /// The last entry, and the last one that must not be overwritten.
+    last: Ref,
+    frozen: Ref,
+    /// What the overwritten versions would take. It counts as used until the memtable is sealed, so that a restart has
+    /// no more to replay than without overwriting.
+    overwritten_bytes: usize,
 }
 
 impl Memtable {
@@ -64,6 +73,9 @@ impl Memtable {
             order: Order::default(),
             rows: 0,
             stamp: 0,
+            last: Ref::NONE,
+            frozen: Ref::NONE,
+            overwritten_bytes: 0,
         };
         Self { inner: RefCell::new(inner), budgeted: budgeted.clone(), share: StdCell::new(0) }
     }
@@ -73,27 +85,53 @@ impl Memtable {
     /// # Panics
     /// When `at` lies before the newest version of the key: versions of a key are written in their order.
     pub fn put(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
+        self.write(key, hash, at, cell, false);
+    }
+
+    /// Like [`Memtable::put`]. If it `may_overwrite`, the version replaces the previous one unless that is frozen.
+    pub fn write(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>, may_overwrite: bool) {
         let inner = &mut *self.inner.borrow_mut();
-        inner.rows += 1;
-        let found = inner.points.find(hash, |entry| inner.arena.entry(entry).key() == key);
-        match found {
-            Some((place, newest)) => {
-                let entry = inner.arena.entry(newest);
-                assert!(entry.at() <= at, "a version at {at} after one at {}", entry.at());
-                let anchor = entry.anchor(newest);
-                let new = inner.arena.push(key, at, cell, newest, anchor);
-                inner.arena.set_newest(anchor, new);
-                inner.points.replace(place, new);
+        if let Some((place, newest, entry)) = inner.find(key, hash) {
+            assert!(entry.at() <= at, "a version at {at} after one at {}", entry.at());
+            let (anchor, may_overwrite) = (entry.anchor(newest), may_overwrite && newest > inner.frozen);
+            if may_overwrite && inner.arena.overwrite(newest, at, cell) {
+                inner.overwritten_bytes += arena::HEADER_BYTES + key.len() + cell.bytes().len();
+            } else {
+                inner.last = inner.arena.push(key, at, cell, newest, anchor);
+                if may_overwrite {
+                    inner.arena.add_spare(
+                        inner.last,
+                        (cell.bytes().len() / 2).clamp(SPARE_BYTES[0], SPARE_BYTES[1]),
+                    );
+                }
+                inner.arena.set_newest(anchor, inner.last);
+                inner.points.replace(place, inner.last, arena::is_long(cell));
+                inner.rows += 1;
             }
-            None => {
-                let new = inner.arena.push(key, at, cell, Ref::NONE, Ref::NONE);
-                inner.points.insert(hash, new);
-                inner.order.insert(new, &inner.arena);
-                inner.stamp += 1;
-            }
+        } else {
+            inner.last = inner.arena.push(key, at, cell, Ref::NONE, Ref::NONE);
+            inner.points.insert(hash, inner.last, arena::is_long(cell));
+            inner.order.insert(inner.last, &inner.arena);
+            (inner.rows, inner.stamp) = (inner.rows + 1, inner.stamp + 1);
         }
-        let bytes = inner.bytes();
+        self.count(inner.bytes());
+    }
+
+    fn count(&self, bytes: usize) {
         self.budgeted.set(self.budgeted.get() + bytes - self.share.replace(bytes));
+    }
+
+    /// Protects all versions so far from being overwritten.
+    pub fn freeze(&self) {
+        let inner = &mut *self.inner.borrow_mut();
+        inner.frozen = inner.last;
+    }
+
+    /// Stops counting the overwritten versions.
+    pub fn seal(&self) {
+        let inner = &mut *self.inner.borrow_mut();
+        inner.overwritten_bytes = 0;
+        self.count(inner.bytes());
     }
 
     /// Gives `with` the newest version at or before `at`. `with` must not write to this memtable.
@@ -106,9 +144,9 @@ impl Memtable {
         with: impl FnOnce(Timestamp, Cell<'_>) -> R,
     ) -> Option<R> {
         let inner = self.inner.borrow();
-        let (_, newest) = inner.points.find(hash, |entry| inner.arena.entry(entry).key() == key)?;
-        let was_read = inner.arena.entry(newest).was_read();
-        let entry = inner.visible(newest, at)?;
+        let (_, newest, entry) = inner.find(key, hash)?;
+        let was_read = entry.was_read();
+        let entry = if entry.at() <= at { entry } else { inner.visible(entry.older(), at)? };
         let found = with(entry.at(), entry.cell());
         drop(inner);
         // Who reads within `with` may miss the note.
@@ -129,11 +167,13 @@ impl Memtable {
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) -> bool {
         let inner = &*self.inner.borrow();
-        let found = inner.points.find(hash, |_| true);
-        if let Some((_, entry)) = found {
-            inner.arena.prefetch(entry);
-        }
-        found.is_some()
+        inner
+            .points
+            .find(hash, |at, is_long| {
+                inner.prefetch(at, is_long);
+                true
+            })
+            .is_some()
     }
 
     /// As [`Memtable::prefetch_entry`], for a put: when the key is new, asks for its place in the order instead.
@@ -162,7 +202,8 @@ impl Memtable {
 
     /// Bytes that its rows take.
     pub fn row_bytes(&self) -> usize {
-        self.inner.borrow().arena.row_bytes()
+        let inner = self.inner.borrow();
+        inner.arena.row_bytes() + inner.overwritten_bytes
     }
 
     /// About the bytes that the newest versions of its keys take.
@@ -192,7 +233,32 @@ impl Drop for Memtable {
 
 impl Inner {
     const fn bytes(&self) -> usize {
-        self.arena.bytes() + self.points.bytes() + self.order.bytes()
+        self.arena.bytes() + self.points.bytes() + self.order.bytes() + self.overwritten_bytes
+    }
+
+    #[inline(always)]
+    fn prefetch(&self, at: Ref, is_long: bool) {
+        self.arena.prefetch(at);
+        if is_long {
+            self.arena.prefetch_rest(at);
+        }
+    }
+
+    /// The newest version of a key.
+    #[inline(always)]
+    fn find(&self, key: &[u8], hash: u64) -> Option<(points::Place, Ref, arena::Entry<'_>)> {
+        let mut entry = None;
+        let (place, newest) = self.points.find(
+            hash,
+            #[inline(always)]
+            |at, is_long| {
+                if is_long {
+                    self.prefetch(at, true);
+                }
+                entry.insert(self.arena.entry(at)).key() == key
+            },
+        )?;
+        Some((place, newest, entry?))
     }
 
     fn visible(&self, newest: Ref, at: Timestamp) -> Option<arena::Entry<'_>> {

@@ -38,8 +38,11 @@ pub(super) struct Place {
 }
 
 const fn tag_of(hash: u64) -> u32 {
-    (hash >> 32) as u32
+    (hash >> 32) as u32 & !LONG
 }
+
+/// This bit of a tag says that the entry is long. It chooses neither a segment nor, as a rule, a slot.
+const LONG: u32 = SLOTS_MAX as u32;
 
 impl Points {
     pub const fn new(slab: Slab) -> Self {
@@ -50,9 +53,9 @@ impl Points {
         self.bytes
     }
 
-    /// The newest version of the key with this hash for which `same` holds.
-    #[inline]
-    pub fn find(&self, hash: u64, same: impl Fn(Ref) -> bool) -> Option<(Place, Ref)> {
+    /// The newest version of the key with this hash for which `same` holds. That also learns whether an entry is long.
+    #[inline(always)]
+    pub fn find(&self, hash: u64, mut same: impl FnMut(Ref, bool) -> bool) -> Option<(Place, Ref)> {
         let tag = tag_of(hash);
         let segment = self.segment_of(tag)?;
         let slots = self.segments[segment].slots.words();
@@ -64,7 +67,7 @@ impl Points {
                 return None;
             }
             let at = Ref(word as u32);
-            if (word >> 32) as u32 == tag && same(at) {
+            if tag_of(word) == tag && same(at, (word >> 32) as u32 & LONG != 0) {
                 return Some((Place { segment, slot }, at));
             }
             slot = (slot + 1) & mask;
@@ -72,13 +75,13 @@ impl Points {
     }
 
     /// Points a found key to a newer version.
-    pub fn replace(&mut self, place: Place, at: Ref) {
+    pub fn replace(&mut self, place: Place, at: Ref, is_long: bool) {
         let word = &mut self.segments[place.segment].slots.words_mut()[place.slot];
-        *word = *word & !0xffff_ffff | u64::from(at.0);
+        *word = u64::from(tag_of(*word) | if is_long { LONG } else { 0 }) << 32 | u64::from(at.0);
     }
 
     /// Adds a key that [`Points::find`] did not find.
-    pub fn insert(&mut self, hash: u64, at: Ref) {
+    pub fn insert(&mut self, hash: u64, at: Ref, is_long: bool) {
         let tag = tag_of(hash);
         if self.segments.is_empty() {
             let first = self.segment(SLOTS_MIN, 0);
@@ -90,7 +93,7 @@ impl Points {
             let Segment { slots, used, depth } = &self.segments[segment];
             let count = slots.words().len();
             if (*used + 1) * 10 <= count * 7 {
-                self.segments[segment].add(tag, at);
+                self.segments[segment].add(tag | if is_long { LONG } else { 0 }, at);
                 return;
             }
             if count < SLOTS_MAX || *depth == DEPTH_MAX {
@@ -113,7 +116,7 @@ impl Points {
 
     #[inline]
     fn segment_of(&self, tag: u32) -> Option<usize> {
-        let index = if self.depth == 0 { 0 } else { tag >> (32 - self.depth) };
+        let index = u64::from(tag) >> (32 - self.depth);
         self.directory.get(index as usize).map(|&segment| segment as usize)
     }
 
@@ -160,7 +163,7 @@ impl Segment {
     fn add(&mut self, tag: u32, at: Ref) {
         let slots = self.slots.words_mut();
         let mask = slots.len() - 1;
-        let mut slot = tag as usize & mask;
+        let mut slot = (tag & !LONG) as usize & mask;
         while slots[slot] != 0 {
             slot = (slot + 1) & mask;
         }

@@ -183,3 +183,23 @@ fn a_small_memtable_owns_little_memory() {
     table.put(b"k", 1, Timestamp(1), Cell::Inline(b"v"));
     assert!(table.bytes() <= 16 << 10, "{}", table.bytes());
 }
+
+#[test]
+fn overwriting_keeps_the_newest_and_the_frozen_versions_in_little_memory() {
+    let (mut rng, slab) = (fastrand::Rng::with_seed(seed(2)), Slab::new());
+    let (table, mut model, mut frozen) = (Memtable::new(&slab, &Rc::default()), Model::new(), vec![u64::MAX]);
+    for now in 1..=50_000 {
+        let (key, value) = (random_key(&mut rng, 3), vec![now as u8; rng.usize(..600)]);
+        let cell = if rng.u8(..5) == 0 { Cell::Tombstone } else { Cell::Inline(&value) };
+        table.write(&key, hash_of(&key), Timestamp(now), cell, true);
+        model.entry(key).or_default().insert(now, cell.to_owned());
+        if now % 15_000 == 0 {
+            table.freeze();
+            frozen.push(now);
+        }
+        check_point(&table, &model, &random_key(&mut rng, 3), frozen[rng.usize(..frozen.len())]);
+    }
+    assert!(table.bytes() > 10 << 20, "overwritten versions count until the seal");
+    table.seal();
+    assert!(table.bytes() < 3 << 20, "{} bytes", table.bytes());
+}

@@ -269,6 +269,24 @@ impl Tree {
         self.shared.memtables.borrow().active.put(key, hash, at, cell);
     }
 
+    /// Like [`Tree::put`], but the previous version may vanish. Existing views and cursors still see it, and so do reads
+    /// of the state at a [`Tree::keep_versions`]. No other read may use a timestamp below `at` afterwards.
+    #[doc(hidden)]
+    #[inline]
+    pub fn overwrite(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
+        debug_assert_eq!(hash, hash_of(key));
+        let active = &self.shared.memtables.borrow().active;
+        let has_no_reader =
+            Rc::strong_count(active) == 1 || pinion_wal::planted::is("overwritten-under-view");
+        active.write(key, hash, at, cell, has_no_reader);
+    }
+
+    /// Protects all versions so far from [`Tree::overwrite`].
+    #[doc(hidden)]
+    pub fn keep_versions(&self) {
+        self.shared.memtables.borrow().active.freeze();
+    }
+
     /// Asks for the memory that [`Tree::prefetch_entry`] will look at: the first step for a batch of keys.
     #[inline]
     pub fn prefetch_slot(&self, hash: u64) {
@@ -467,6 +485,7 @@ impl Tree {
         let active = self.shared.engine.new_memtable();
         let mut memtables = self.shared.memtables.borrow_mut();
         let memtable = std::mem::replace(&mut memtables.active, active);
+        memtable.seal();
         memtables.sealed.push_front(Sealed { memtable, boundary, excised });
         drop(memtables);
         self.shared.start_jobs();

@@ -14,6 +14,7 @@ mod excise;
 mod ingest;
 mod memory;
 mod metamorphic;
+mod overwriting;
 mod pace;
 mod planted;
 mod row_cache;
