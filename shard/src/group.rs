@@ -19,6 +19,7 @@ mod led;
 pub(crate) mod load;
 mod machine;
 mod outsiders;
+mod overwriting;
 mod propose;
 pub(crate) mod replica_reads;
 mod state;
@@ -628,8 +629,10 @@ impl Group {
                 }
                 let now = (self.machine.apply.published(), time_ms);
                 let (at, time_ms) = due.point.map_or(now, |point| (point.at, point.time_ms));
-                let at = due.at.map_or(at, |wanted| wanted.min(now.0));
-                if at < self.machine.apply.state().safe_point {
+                // Whatever has overwritten a row was published before the read arrived.
+                let oldest = self.machine.history_start();
+                let at = due.at.map_or(at.max(oldest), |wanted| wanted.min(now.0));
+                if at < self.machine.apply.state().safe_point.max(oldest) {
                     // It has waited so long that its versions may be gone.
                     out.reply(due.to, Reply::Error(ReplyError::TryAgain));
                     continue;

@@ -125,6 +125,10 @@
 //! | `changed-piece-forgotten` | a command that changes two pieces of a string writes only the last |
 //! | `spilled-rows-collected` | the garbage collector ignores locks, and deletes the rows of a copy in progress |
 //! | `read-passes-after-deadline` | a read finds a key expired that a long command has found alive |
+//! | `overwritten-under-waiting-read` | a write replaces a version that an earlier pipelined read needs |
+//! | `overwritten-between-slices` | a large write replaces versions before it is published |
+//! | `cut-overwritten` | a write replaces a version of a snapshot |
+//! | `earlier-term-overwritten` | a new leader replaces a version of a snapshot that its predecessor has cut |
 //! | `large-reads-not-queued` | the 17th read that waits for memory is refused |
 //! | `backlog-uses-up-timeout` | a request that has waited for a busy leader has no time left for a failover |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |

@@ -31,6 +31,7 @@ mod merged_flushes;
 mod names;
 mod older_copies;
 mod order;
+mod overwriting;
 mod parallel;
 mod peeks;
 mod placement;

@@ -62,11 +62,18 @@ pub(crate) struct Machine {
     unanswered: Rc<RefCell<Unanswered>>,
     /// Whether another voter could serve the rows that this replica cannot read.
     pub has_fallback: bool,
+    /// Whether leaders [overwrite](super::overwriting) rows.
+    pub discards_history: bool,
 }
 
 impl Machine {
     pub fn new(apply: Apply, spawner: Spawner, late: Late) -> Self {
-        Self { apply, spawner, late, unanswered: Rc::default(), has_fallback: false }
+        Self { apply, spawner, late, unanswered: Rc::default(), has_fallback: false, discards_history: false }
+    }
+
+    /// Reads below this timestamp could miss an overwritten version.
+    pub const fn history_start(&self) -> Timestamp {
+        if self.discards_history { self.apply.history_start() } else { Timestamp::ZERO }
     }
 
     /// Forgets the rows in memory of a group that has no use for them any more. Reads that are under way are refused with `error`.
@@ -117,6 +124,7 @@ impl Machine {
         to: ReplyTo,
         out: &mut dyn Replies,
     ) {
+        debug_assert!(at >= self.history_start() || planted::is("overwritten-between-slices"));
         let Some(pending) = self.apply.read_dyn(prepared, at, time_ms, to, out) else { return };
         self.await_disk(pending, to, failure);
     }

@@ -147,7 +147,7 @@ impl Group {
         let (published, state) = (self.machine.apply.published(), self.machine.apply.state());
         let is_swapped = state.databases.entries().any(|(.., swapped_at)| swapped_at > vouch.at);
         (vouch.at <= published || planted::is("replica-reads-before-apply"))
-            && vouch.at >= state.safe_point
+            && vouch.at >= state.safe_point.max(self.machine.history_start())
             && state.tenure.serves(vouch.epoch)
             && !is_swapped
     }

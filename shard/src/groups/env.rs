@@ -54,6 +54,8 @@ pub(super) struct Env {
     pub core: CoreId,
     pub layout: Arc<Layout>,
     pub options: Options,
+    /// See [`Groups::discard_history`](super::Groups::discard_history).
+    pub discards_history: bool,
     pub disk: Disk,
     pub wal: Wal,
     pub flights: VecDeque<Flight>,

@@ -181,6 +181,7 @@ impl Groups {
         let held = keys::hold_for_checkpoints(&disk, &checkpoints, is_own).await;
         held.map_err(|(group, error)| OpenError::Rows { group, error })?;
         let env = Env {
+            discards_history: false,
             core,
             layout: Arc::new(layout),
             options,

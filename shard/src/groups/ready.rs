@@ -8,10 +8,15 @@ use super::env::Flight;
 use crate::apply::{Committed, Halt};
 use crate::consensus::node::Ready;
 use crate::group::Event;
-use crate::limits::APPLY_COMMANDS_MAX;
 use crate::{CLOCK_GROUP, LogIndex, Replies, ReplyError, Term, planted};
 
 impl Groups {
+    /// Lets leaders overwrite rows in place. [`Groups::read_at`] then refuses timestamps below the last such write.
+    #[doc(hidden)]
+    pub const fn discard_history(&mut self) {
+        self.env.discards_history = true;
+    }
+
     /// Takes what Raft has ready: logs the entries, applies what is committed.
     pub(super) fn apply(&mut self, at: usize, out: &mut dyn Replies) {
         loop {
@@ -22,7 +27,7 @@ impl Groups {
             let group = &mut self.members[at].group;
             group.notice_leadership(out);
             let before = group.machine.applied().index;
-            let more = match group.machine.apply.run_dyn(APPLY_COMMANDS_MAX, out) {
+            let more = match group.run_apply(self.env.discards_history, out) {
                 Ok(more) => more,
                 Err(halt) => return self.repair_or_halt(at, &halt, out),
             };

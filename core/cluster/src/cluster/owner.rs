@@ -136,6 +136,10 @@ pub trait Owner {
     /// Sets how long a request waits for a lock, as [`Groups::set_lock_wait_ms_max`].
     fn set_lock_wait_ms_max(&mut self, _millis: u64) {}
 
+    /// Lets leaders overwrite rows in place.
+    #[doc(hidden)]
+    fn discard_history(&mut self) {}
+
     /// How long a group has no slots before it is retired.
     #[doc(hidden)]
     fn linger_ms(&self) -> u64 {
@@ -438,6 +442,10 @@ impl Owner for Groups {
 
     fn register(&self) -> Option<&Arc<Register>> {
         Some(Self::register(self))
+    }
+
+    fn discard_history(&mut self) {
+        Self::discard_history(self);
     }
 
     fn set_lock_wait_ms_max(&mut self, millis: u64) {

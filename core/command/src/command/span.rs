@@ -21,6 +21,9 @@ impl Span {
     }
 
     pub fn of_operation(operation: Operation<'_>) -> Self {
+        if let Some(slot) = operation.only_key().map(Slot::of) {
+            return Self { slots: Some((slot, slot)), needs_session: false };
+        }
         let mut span = Self::default();
         span.add_operation(operation);
         span

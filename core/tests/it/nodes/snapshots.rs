@@ -303,3 +303,19 @@ fn planted_bugs_in_snapshots_are_caught() {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::snapshots::{test}")]);
     }
 }
+
+/// B1: leaders overwrite rows in place, and learn of a pin only after the cut.
+#[test]
+fn writes_between_a_cut_and_its_pin_leave_the_snapshot_unchanged() {
+    for moves_leader in [false, true] {
+        let mut scene = Scene::new(610);
+        assert_eq!(scene.ask(0, "SET @1 1"), "+OK");
+        let cut = scene.cut();
+        if moves_leader {
+            scene.move_leader_of_key_1();
+        }
+        assert_eq!(scene.ask(0, "INCR @1"), ":2");
+        let snapshot = scene.pin(cut, 60_000).unwrap();
+        assert_eq!(Vec::from_iter(strings(&scene.rows(&snapshot, None).unwrap()).into_values()), [1]);
+    }
+}

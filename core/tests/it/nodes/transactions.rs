@@ -67,7 +67,7 @@ impl Scene {
     }
 
     /// Moves the leadership of the group of key 1 to node 0.
-    fn move_leader_of_key_1(&mut self) {
+    pub fn move_leader_of_key_1(&mut self) {
         let routes = Routes::of(groups(&mut self.cluster, 1).layout());
         let (group, heir) = (
             routes.of_key(&Key::new(self.keys[1].as_bytes())).group,

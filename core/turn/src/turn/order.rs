@@ -9,12 +9,13 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::LazyLock;
 
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::coordinator::{Job, Program, Run};
 use pinion_command::command::transaction::{ReplyPlan, Transaction};
 use pinion_command::command::{
-    Action, CommandError, CommandId, Label, PubSubAsk, Span, TransactionAsk, lookup,
+    Action, COUNT, CommandError, CommandId, Label, PubSubAsk, Span, TABLE, TransactionAsk, lookup,
 };
 use pinion_command::protocol::resp::Request;
 use pinion_host::ConnId;
@@ -69,10 +70,11 @@ fn is_refused(failed: &Cell<FailedWrites>, announcement: Label) -> bool {
 }
 
 fn announces(command: CommandId) -> bool {
-    matches!(
-        command.spec().name,
-        "publish" | "spublish" | "lpush" | "rpush" | "lpushx" | "rpushx" | "xadd" | "zadd"
-    ) && !planted::is("announcement-overtakes")
+    static BY_COMMAND: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
+        let names = ["publish", "spublish", "lpush", "rpush", "lpushx", "rpushx", "xadd", "zadd"];
+        TABLE.each_ref().map(|spec| names.contains(&spec.name))
+    });
+    BY_COMMAND[command.index()] && !planted::is("announcement-overtakes")
 }
 
 /// Whether a command may write far more than its arguments.
@@ -139,6 +141,9 @@ impl<O: Owner> Core<O> {
         let is_announcement = announces(command) || block.is_some_and(block_announces);
         let (mut is_strict, held_bytes) = (self.connections.is_strict, self.connections.parsed_bytes());
         let connection = self.connections.router.conns.get_mut(conn)?;
+        if connection.order.is_none() && !is_strict && !is_announcement {
+            return None;
+        }
         if let Some(order) = &mut connection.order {
             is_strict = order.is_strict.unwrap_or(is_strict);
             if std::mem::take(&mut order.has_waited) {

@@ -261,6 +261,10 @@ impl Group {
             time_shift_ms: state.time_shift_ms(),
             databases: state.databases.clone(),
         };
+        // It may be the cut of a snapshot.
+        if matches!(claim.keys, KeySet::All) && !planted::is("cut-overwritten") {
+            self.machine.apply.tree().keep_versions();
+        }
         out.reply(request.to, Reply::Bulk(&grant.encode()));
         let Request { lease_ms, .. } = request;
         claim.stage = Stage::Granted { until: moment.mono.plus_millis(lease_ms), lease_ms };

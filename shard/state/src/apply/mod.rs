@@ -641,7 +641,7 @@ impl Apply {
             if let Some(place) = &place {
                 self.tree().prefetch_slot(place.hash);
             }
-            *slot = Some(Opened { item, work, place, only_slot: None });
+            *slot = Some(Opened { item, work, place, only_key: None });
         }
         let mut others = 0;
         for opened in window[..opened].iter().flatten() {
@@ -663,7 +663,7 @@ impl Apply {
         for (opened, prefetch) in window.iter_mut().flatten().zip(&mut prefetches) {
             if let Work::Program(Program::Operation(operation)) = opened.work {
                 *prefetch = Prefetch::of_operation(self.tree(), opened.item.env.keyspace, operation);
-                opened.only_slot = prefetch.as_ref().and_then(|it| it.only_slot);
+                opened.only_key = prefetch.as_ref().and_then(|it| it.only_key);
             }
         }
         while prefetches.iter_mut().flatten().fold(false, |any, each| each.advance(self.tree()) | any) {}
@@ -677,7 +677,7 @@ impl Apply {
         opened: Opened<'_>,
         out: &mut dyn Replies,
     ) -> Result<(), HaltCause> {
-        let Opened { item, work, place, only_slot } = opened;
+        let Opened { item, work, place, only_key } = opened;
         self.store.journal.begin(&item, out);
         if item.is_identified {
             match self.replies.admit(&mut self.store, data, &item, out) {
@@ -692,7 +692,7 @@ impl Apply {
             }
         }
         let answer = |reply: Reply<'_>| self.replies.answer(data, &item, reply, out);
-        match self.store.perform(&work, place.as_ref(), only_slot, &item.env, answer)? {
+        match self.store.perform(&work, place.as_ref(), only_key.as_ref(), &item.env, answer)? {
             Performed::Done => {
                 self.line.metrics.straight += 1;
                 self.replies.trim(&mut self.store, item.env.at);
@@ -721,5 +721,5 @@ struct Opened<'d> {
     item: Item,
     work: Work<'d>,
     place: Option<Place>,
-    only_slot: Option<crate::Slot>,
+    only_key: Option<crate::Key<'d>>,
 }

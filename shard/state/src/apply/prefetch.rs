@@ -9,7 +9,7 @@ use pinion_lsm::{Get, Hint, Tree};
 use super::Place;
 use crate::command::operation::{Operation, entry_name_of};
 use crate::encoding::row::Row;
-use crate::{Key, Keyspace, Slot, Timestamp};
+use crate::{Key, Keyspace, Timestamp};
 
 /// The progress of one command's prefetch.
 pub(crate) struct Prefetch<'a> {
@@ -20,8 +20,8 @@ pub(crate) struct Prefetch<'a> {
     is_requested: bool,
     /// The member whose row comes next.
     member: Option<&'a [u8]>,
-    /// The slot of an operation with one key. It spares the check of ownership another decoding.
-    pub only_slot: Option<Slot>,
+    /// The key of an operation that has only one. It spares the later steps another decoding.
+    pub only_key: Option<Key<'a>>,
 }
 
 impl<'a> Prefetch<'a> {
@@ -35,13 +35,13 @@ impl<'a> Prefetch<'a> {
     #[inline(never)]
     pub fn of_operation(tree: &Tree, keyspace: Keyspace, operation: Operation<'a>) -> Option<Self> {
         let (key, member, is_only) = operation.first_key_and_member()?;
-        Some(Self { member, only_slot: is_only.then_some(key.slot()), ..Self::of_key(tree, keyspace, &key) })
+        Some(Self { member, only_key: is_only.then_some(key), ..Self::of_key(tree, keyspace, &key) })
     }
 
     #[inline]
     fn of_place(tree: &Tree, place: Place) -> Self {
         tree.prefetch_slot(place.hash);
-        Self { place, hint: Hint::default(), is_requested: false, member: None, only_slot: None }
+        Self { place, hint: Hint::default(), is_requested: false, member: None, only_key: None }
     }
 
     /// Requests the next memory. Returns true if another round would request more.

@@ -122,6 +122,20 @@ impl Future for PendingRead {
 }
 
 impl Apply {
+    /// Lets the following runs overwrite versions in place. Reads must then not go below [`Apply::history_start`].
+    #[doc(hidden)]
+    #[inline]
+    pub const fn allow_overwriting(&mut self, is_allowed: bool) {
+        self.store.may_overwrite = is_allowed;
+    }
+
+    /// No version that is visible at this timestamp, or at a later one, has been overwritten.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn history_start(&self) -> Timestamp {
+        self.store.history_start
+    }
+
     /// Encodes the key of a read and asks for the first memory it will look at.
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
@@ -259,19 +273,23 @@ impl Apply {
         out: &mut dyn Replies,
     ) -> Option<PendingRead> {
         let program = Program::Read(*read);
-        if let Some(redirect) = self.store.redirect(&program, prefetch.as_ref().and_then(|it| it.only_slot)) {
+        let only_key = prefetch.as_ref().and_then(|it| it.only_key.as_ref());
+        if let Some(redirect) = self.store.redirect(&program, only_key) {
             out.reply(to, redirect);
             return None;
         }
         self.lookups().transactions.update(|count| count + 1);
         let context = || self.read_context(*database, at, time_ms);
-        match Tx::run_now(self.tree(), context(), None, program) {
-            Ok(ref outcome) => match flat_items(read, &outcome.reply) {
-                Some((count, items)) => {
-                    std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
+        match self.store.run_on_stack(context(), program, only_key) {
+            Ok(tx) => {
+                match flat_items(read, tx.reply_bytes()) {
+                    Some((count, items)) => {
+                        std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
+                    }
+                    None => out.reply(to, reply_of(tx.reply_bytes())),
                 }
-                None => out.reply(to, reply_of(&outcome.reply)),
-            },
+                self.store.recycle(tx);
+            }
             Err(Interrupt::Failed(failure)) => return Some(PendingRead::failed(failure)),
             Err(_) => return Some(PendingRead::transaction(self.pin(context()), read)),
         }

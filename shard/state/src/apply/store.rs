@@ -21,7 +21,7 @@ use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
 use crate::command::operation::{Program, changes_pieces};
 use crate::command::tx::effects::PackedRows;
-use crate::command::tx::{Context, Interrupt, Outcome, StateUpdate, Tx};
+use crate::command::tx::{Changes, Context, Interrupt, Outcome, StateUpdate, Tx};
 use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
 use crate::encoding::part::reply_of;
 use crate::encoding::row::{Row, RowError};
@@ -147,6 +147,12 @@ pub(super) struct Store {
     marks: RefCell<Rc<FlushMarks>>,
     /// A buffer for the cell of a single-row command.
     cell: Vec<u8>,
+    /// Whether a command that is written at once may replace old versions.
+    pub may_overwrite: bool,
+    /// Versions that a read below this timestamp needs may have been overwritten, here or in the source of the tables.
+    pub history_start: Timestamp,
+    /// The transaction of the last program on the stack, for its buffers.
+    spare_tx: std::cell::Cell<Option<Box<Tx>>>,
 }
 
 impl Store {
@@ -158,6 +164,9 @@ impl Store {
             journal: Journal::default(),
             handing: Handing::default(),
             reshaped_at: state.last,
+            may_overwrite: false,
+            history_start: state.last,
+            spare_tx: None.into(),
             flushed_scopes: BTreeSet::new(),
             database_bytes: DatabaseBytes { by_database: Vec::new(), others: table_bytes },
             flushed: tree.flushed_index(),
@@ -212,11 +221,11 @@ impl Store {
         }
     }
 
-    /// The redirect for the first key of a program that the group does not own (S1). `only_slot` is that of all its
-    /// keys, if the caller knows it.
+    /// The redirect for the first key of a program that the group does not own (S1). The caller may pass
+    /// its `only_key`.
     #[inline]
-    pub fn redirect(&self, program: &Program<'_>, only_slot: Option<Slot>) -> Option<Reply<'static>> {
-        if only_slot.is_some_and(|slot| self.state.owns(slot)) {
+    pub fn redirect(&self, program: &Program<'_>, only_key: Option<&Key<'_>>) -> Option<Reply<'static>> {
+        if only_key.is_some_and(|key| self.state.owns(key.slot())) {
             return None;
         }
         let mut foreign = None;
@@ -233,7 +242,7 @@ impl Store {
         &mut self,
         work: &Work<'_>,
         place: Option<&Place>,
-        only_slot: Option<Slot>,
+        only_key: Option<&Key<'_>>,
         env: &Env,
         answer: impl FnOnce(Reply<'_>),
     ) -> Result<Performed, HaltCause> {
@@ -241,7 +250,7 @@ impl Store {
             (Work::Program(Program::Command(command)), Some(place)) => {
                 return self.single_row(command, place, env, answer);
             }
-            (Work::Program(program), _) => return self.program(*program, only_slot, env, answer),
+            (Work::Program(program), _) => return self.program(*program, only_key, env, answer),
             (Work::Control(control), _) => self.control(control, env)?,
             (Work::Displaced(program), _) => return_program(env.keyspace, *program, answer),
             (Work::Late, _) => answer(Reply::Error(ReplyError::DeadlinePassed)),
@@ -289,7 +298,7 @@ impl Store {
         let Some(write) = write else {
             return self.program(
                 Program::Command(*command),
-                Some(key.slot()),
+                Some(&key),
                 env,
                 answer.expect("it was not executed"),
             );
@@ -314,39 +323,65 @@ impl Store {
     fn program(
         &mut self,
         program: Program<'_>,
-        only_slot: Option<Slot>,
+        only_key: Option<&Key<'_>>,
         env: &Env,
         answer: impl FnOnce(Reply<'_>),
     ) -> Result<Performed, HaltCause> {
-        if let Some(redirect) = self.redirect(&program, only_slot) {
+        if let Some(redirect) = self.redirect(&program, only_key) {
             answer(redirect);
             return Ok(Performed::Done);
         }
-        let mut result = Tx::run_now(&self.tree, self.context(env), None, program);
-        let outcome = match result {
-            Ok(ref mut outcome) => outcome,
+        let mut tx = match self.run_on_stack(self.context(env), program, only_key) {
+            Ok(tx) => tx,
             Err(Interrupt::NeedsTask | Interrupt::NoRoom) => return Ok(Performed::NeedsTask),
             Err(Interrupt::Failed(failure)) => return Err(failure.into()),
             Err(Interrupt::Aborted(_)) => unreachable!("only a session is aborted"),
         };
         // A program on the stack writes few rows, so they are written at once.
-        while !self.write_some(outcome, env) {}
-        answer(reply_of(&outcome.reply));
+        while !self.write_changes(tx.changes(), env) {}
+        answer(reply_of(tx.reply_bytes()));
+        self.recycle(tx);
         Ok(Performed::Done)
+    }
+
+    /// Runs a program over the rows in memory. Pass the result to [`Store::recycle`] once its changes are taken.
+    #[inline]
+    pub fn run_on_stack(
+        &self,
+        context: Context,
+        program: Program<'_>,
+        only_key: Option<&Key<'_>>,
+    ) -> Result<Box<Tx>, Interrupt> {
+        let mut tx = Tx::reuse(self.spare_tx.take(), &self.tree, context);
+        tx.run_on_stack(program, only_key).map(|()| tx)
+    }
+
+    #[inline]
+    pub fn recycle(&self, tx: Box<Tx>) {
+        self.spare_tx.set(tx.into_spare());
     }
 
     /// Moves some writes of an outcome to the tree. Returns true when none is left.
     pub fn write_some(&mut self, outcome: &mut Outcome, env: &Env) -> bool {
+        // Reads between two slices need the old versions.
+        let may_overwrite = self.may_overwrite;
+        self.may_overwrite &= planted::is("overwritten-between-slices");
+        let is_done = self.write_changes(outcome.changes(), env);
+        self.may_overwrite = may_overwrite;
+        is_done
+    }
+
+    fn write_changes(&mut self, outcome: Changes<'_>, env: &Env) -> bool {
         while let Some(database) = outcome.writes.pop_flush() {
             self.flush(database, env.at, outcome.writes.is_empty());
         }
-        if let Some(databases) = outcome.databases.take() {
+        if let Some(databases) = outcome.databases {
             self.state.databases = databases;
             self.reshaped_at = env.at;
             self.journal.note_flush();
         }
-        self.journal.note_events(&mut outcome.events);
-        let removed = std::mem::take(&mut outcome.removed);
+        self.journal.note_events(outcome.events);
+        let removed = std::mem::take(outcome.removed);
         if removed.bytes > 0 {
             self.garbage.add(removed.bytes as u64, env.at);
             self.lookups.expired.update(|keys| keys + removed.expired_keys as u64);
@@ -426,7 +461,12 @@ impl Store {
             self.state.tenure.databases.insert(row[1]);
         }
         self.state.digest.add(row, at, cell);
-        self.tree.put(row, hash, at, cell);
+        if self.may_overwrite {
+            self.history_start = at;
+            self.tree.overwrite(row, hash, at, cell);
+        } else {
+            self.tree.put(row, hash, at, cell);
+        }
         let bytes = row.len() + cell.bytes().len();
         self.written_bytes += bytes;
         *self.database_bytes.of(row[1]) += bytes as u64;

@@ -92,11 +92,7 @@ pub(crate) fn is_element(encoded: &[u8]) -> bool {
 /// The common prefix of the element rows of one generation of a key.
 #[doc(hidden)]
 pub fn element_prefix(keyspace: Keyspace, key: &Key<'_>, generation: Timestamp) -> Vec<u8> {
-    let row = key.row(keyspace.elements(), RowKind::Metadata);
-    let mut prefix = Vec::with_capacity(row.len() + size_of::<Timestamp>());
-    prefix.extend_from_slice(&row[..row.len() - 1]);
-    prefix.extend_from_slice(&generation.0.to_be_bytes());
-    prefix
+    key.row(keyspace, RowKind::Metadata).element_prefix(generation)
 }
 
 /// The smallest byte string that is greater than all that begin with `prefix`.
@@ -288,9 +284,29 @@ impl RowKey {
         Self(Repr::Inline { len: len as u8, bytes })
     }
 
+    /// What the keys of the element rows begin with, if this is the key of a metadata row.
+    #[inline]
+    pub(crate) fn element_prefix(&self, generation: Timestamp) -> Vec<u8> {
+        let mut prefix = Vec::with_capacity(self.len() + size_of::<Timestamp>());
+        prefix.extend_from_slice(&self[..self.len() - 1]);
+        prefix.extend_from_slice(&generation.0.to_be_bytes());
+        prefix[0] |= ELEMENTS;
+        prefix
+    }
+
     /// The key of an element row of the collection whose metadata row this is.
     pub(crate) fn element(&self, generation: Timestamp, name: &[u8]) -> Self {
-        let mut bytes = [&self[..self.len() - 1], &generation.0.to_be_bytes(), name].concat();
+        let (front, generation) = (&self[..self.len() - 1], generation.0.to_be_bytes());
+        let len = front.len() + generation.len() + name.len();
+        if let Repr::Inline { mut bytes, .. } = self.0
+            && len <= INLINE_BYTES
+        {
+            bytes[0] |= ELEMENTS;
+            bytes[front.len()..][..generation.len()].copy_from_slice(&generation);
+            bytes[len - name.len()..len].copy_from_slice(name);
+            return Self(Repr::Inline { len: len as u8, bytes });
+        }
+        let mut bytes = [front, &generation, name].concat();
         bytes[0] |= ELEMENTS;
         Self(Repr::Heap(bytes))
     }

@@ -25,7 +25,7 @@ impl BitField<'_> {
     /// Its operations, packed.
     #[must_use]
     pub fn packed(&self) -> Vec<u8> {
-        let mut packed = Vec::new();
+        let mut packed = Vec::with_capacity(64);
         for operation in Operations::of(self.request) {
             operation.expect("the parser has seen them all").pack(&mut packed);
         }

@@ -40,15 +40,33 @@ pub enum Piece<'a> {
 
 /// A value that can be an argument of an operation.
 pub trait Argument<'a>: Copy + Debug {
+    /// 0 if a value has no key, 1 if it is a key, and otherwise more.
+    #[doc(hidden)]
+    const KEYS_MAX: u8 = 2;
+
     /// Appends the encoded value.
     fn put(&self, out: &mut Vec<u8>);
 
     /// Decodes a value from the front of `input`.
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed>;
 
+    /// Like `take`. `known` is the only key of the operation, if the caller has hashed it already.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn take_known(input: &mut &'a [u8], _known: Option<&Key<'a>>) -> Result<Self, Malformed> {
+        Self::take(input)
+    }
+
     /// Checks the value at the front of `input` and passes over it. It fails exactly when `take` does.
     fn skip(input: &mut &'a [u8]) -> Result<(), Malformed> {
         Self::take(input).map(drop)
+    }
+
+    /// The first byte string in an encoded value. If there is none, it passes over the value. A wrong answer affects only speed.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn first_bytes(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+        Self::skip(input).ok().and(None)
     }
 
     /// Passes the pieces of the value to `each`.
@@ -67,6 +85,8 @@ pub(super) fn put_framed(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 macro_rules! integers {
     ($($type:ty),*) => {$(
         impl<'a> Argument<'a> for $type {
+            const KEYS_MAX: u8 = 0;
+
             fn put(&self, out: &mut Vec<u8>) {
                 out.extend_from_slice(&self.to_le_bytes());
             }
@@ -105,6 +125,8 @@ impl<'a> Argument<'a> for Keyspace {
 }
 
 impl<'a> Argument<'a> for bool {
+    const KEYS_MAX: u8 = 0;
+
     fn put(&self, out: &mut Vec<u8>) {
         out.push(u8::from(*self));
     }
@@ -123,13 +145,21 @@ impl<'a> Argument<'a> for bool {
 }
 
 impl<'a> Argument<'a> for &'a [u8] {
+    const KEYS_MAX: u8 = 0;
+
     fn put(&self, out: &mut Vec<u8>) {
-        put_framed(out, |out| out.extend_from_slice(self));
+        out.extend_from_slice(&u32::try_from(self.len()).expect("limits bound every argument").to_le_bytes());
+        out.extend_from_slice(self);
     }
 
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
         let len = u32::from_le_bytes(take_array(input)?);
         input.split_off(..len as usize).ok_or(Malformed)
+    }
+
+    #[inline(always)]
+    fn first_bytes(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+        Argument::take(input).ok()
     }
 
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
@@ -138,6 +168,15 @@ impl<'a> Argument<'a> for &'a [u8] {
 }
 
 impl<'a> Argument<'a> for Key<'a> {
+    const KEYS_MAX: u8 = 1;
+
+    #[inline(always)]
+    fn take_known(input: &mut &'a [u8], known: Option<&Self>) -> Result<Self, Malformed> {
+        let bytes = <&[u8]>::take(input)?;
+        debug_assert!(known.is_none_or(|key| key.bytes() == bytes));
+        Ok(known.copied().unwrap_or_else(|| Key::new(bytes)))
+    }
+
     fn put(&self, out: &mut Vec<u8>) {
         self.bytes().put(out);
     }
@@ -186,6 +225,8 @@ impl<'a> Argument<'a> for Read<'a> {
 }
 
 impl<'a, T: Argument<'a>> Argument<'a> for Option<T> {
+    const KEYS_MAX: u8 = if T::KEYS_MAX == 0 { 0 } else { 2 };
+
     fn put(&self, out: &mut Vec<u8>) {
         self.is_some().put(out);
         self.iter().for_each(|value| value.put(out));
@@ -201,6 +242,8 @@ impl<'a, T: Argument<'a>> Argument<'a> for Option<T> {
 }
 
 impl<'a, A: Argument<'a>, B: Argument<'a>> Argument<'a> for (A, B) {
+    const KEYS_MAX: u8 = if A::KEYS_MAX + B::KEYS_MAX == 0 { 0 } else { 2 };
+
     fn put(&self, out: &mut Vec<u8>) {
         self.0.put(out);
         self.1.put(out);
@@ -212,6 +255,11 @@ impl<'a, A: Argument<'a>, B: Argument<'a>> Argument<'a> for (A, B) {
 
     fn skip(input: &mut &'a [u8]) -> Result<(), Malformed> {
         A::skip(input).and_then(|()| B::skip(input))
+    }
+
+    #[inline(always)]
+    fn first_bytes(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+        A::first_bytes(input).or_else(|| B::first_bytes(input))
     }
 
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
@@ -268,6 +316,8 @@ impl<'a, T: Argument<'a>> Debug for Sequence<'a, T> {
 }
 
 impl<'a, T: Argument<'a>> Argument<'a> for Sequence<'a, T> {
+    const KEYS_MAX: u8 = if T::KEYS_MAX == 0 { 0 } else { 2 };
+
     fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.count.to_le_bytes());
         out.extend_from_slice(self.items);
@@ -280,6 +330,11 @@ impl<'a, T: Argument<'a>> Argument<'a> for Sequence<'a, T> {
             T::skip(input)?;
         }
         Ok(Self { count, items: &start[..start.len() - input.len()], item: PhantomData })
+    }
+
+    #[inline(always)]
+    fn first_bytes(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+        (0..u32::from_le_bytes(take_array(input).ok()?)).find_map(|_| T::first_bytes(input))
     }
 
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {

@@ -41,6 +41,7 @@ macro_rules! operations {
         #[derive(Clone, Copy, Debug)]
         #[allow(clippy::enum_variant_names, reason = "operations are named after their commands")]
         #[doc(hidden)]
+        #[allow(dead_code, reason = "most operations are decoded whole only for display")]
         pub enum Decoded<'a> {
             $($name($name<'a>),)*
         }
@@ -70,6 +71,25 @@ macro_rules! operations {
                 $((number == $number && operations!(@writes $access)) ||)* false
             }
 
+            /// Whether its first argument is its only key.
+            #[inline]
+            pub(crate) const fn has_one_key(number: u8) -> bool {
+                use $crate::command::operation::Argument;
+                $((number == $number && const {
+                    [$(<$type as Argument>::KEYS_MAX),*][0] == 1 && 0 $(+ <$type as Argument>::KEYS_MAX)* == 1
+                }) ||)* false
+            }
+
+            /// The first byte string among the arguments.
+            #[allow(dead_code, reason = "only some families have members")]
+            pub(crate) fn first_bytes(number: u8, mut input: &'a [u8]) -> Option<&'a [u8]> {
+                use $crate::command::operation::Argument;
+                match number {
+                    $($number => None$(.or_else(|| <$type as Argument>::first_bytes(&mut input)))*,)*
+                    _ => None,
+                }
+            }
+
             /// Decodes the arguments one by one, and passes their pieces to `each`.
             pub fn visit(
                 number: u8,
@@ -87,9 +107,17 @@ macro_rules! operations {
                 }
             }
 
-            pub(crate) async fn run(self, tx: &mut $crate::command::tx::Tx) -> $crate::command::tx::Done {
-                match self {
-                    $(Self::$name(arguments) => $run(tx, arguments).await,)*
+            /// Decodes and runs a checked operation. Passing it decoded would copy a large enum several times.
+            pub(crate) async fn run(
+                number: u8,
+                mut input: &'a [u8],
+                key: Option<&$crate::Key<'a>>,
+                tx: &mut $crate::command::tx::Tx,
+            ) -> $crate::command::tx::Done {
+                use $crate::command::operation::{Argument, CHECKED};
+                match number {
+                    $($number => $run(tx, $name { $($field: Argument::take_known(&mut input, key).expect(CHECKED),)* }).await,)*
+                    _ => unreachable!("{CHECKED}"),
                 }
             }
         }
@@ -100,6 +128,7 @@ macro_rules! operations {
 macro_rules! families {
     ($($variant:ident: $module:ident),* $(,)?) => {
         #[derive(Clone, Copy, Debug)]
+        #[expect(dead_code, reason = "most operations are decoded whole only for display")]
         enum Step<'a> {
             $($variant($module::Decoded<'a>),)*
         }
@@ -126,6 +155,13 @@ macro_rules! families {
                 }
             }
 
+            const fn has_one_key([family, number]: [u8; 2]) -> bool {
+                match family {
+                    $($module::FAMILY => $module::Decoded::has_one_key(number),)*
+                    _ => false,
+                }
+            }
+
             fn visit(
                 [family, number]: [u8; 2],
                 input: &mut &'a [u8],
@@ -137,9 +173,11 @@ macro_rules! families {
                 }
             }
 
-            async fn run(self, tx: &mut Tx) -> Done {
-                match self {
-                    $(Self::$variant(operation) => operation.run(tx).await,)*
+            async fn run(operation: Operation<'a>, key: Option<&Key<'a>>, tx: &mut Tx) -> Done {
+                let ([family, number], input) = operation.split();
+                match family {
+                    $($module::FAMILY => $module::Decoded::run(number, input, key, tx).await,)*
+                    _ => unreachable!("{CHECKED}"),
                 }
             }
         }

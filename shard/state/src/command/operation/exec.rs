@@ -1,6 +1,6 @@
 //! A MULTI block: operations that run in one transaction context, at one timestamp.
 
-use super::{Argument, Decoded, Encode, Operation, Piece, Sequence};
+use super::{Argument, Encode, Operation, Piece, Sequence, Step};
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
 use crate::limits::FETCH_AHEAD_STEPS;
@@ -75,11 +75,10 @@ impl<'a> Exec<'a> {
             if let Some(unfetched) = unfetched.as_mut().filter(|_| index.is_multiple_of(FETCH_AHEAD_STEPS)) {
                 Box::pin(tx.fetch_steps(&mut unfetched.take(FETCH_AHEAD_STEPS))).await?;
             }
-            let Decoded::Step(step) = operation.decode() else { unreachable!("blocks do not nest") };
             tx.pace().await?;
             tx.select(keyspace);
             let savepoint = tx.savepoint();
-            let result = step.run(tx).await;
+            let result = Step::run(operation, None, tx).await;
             tx.conclude(&savepoint, result)?;
         }
         Ok(())

@@ -61,7 +61,7 @@ async fn swap_db(tx: &mut Tx, SwapDb { databases: Swapped(&[first, second]) }: S
     tx.reply(Part::Ok)
 }
 
-async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {
+pub(super) async fn write(tx: &mut Tx, Write { command }: Write<'_>) -> Done {
     match command {
         Command::Del { keys } => delete(tx, keys).await,
         Command::MSet { pairs, only_new } => set_many(tx, pairs, only_new).await,
@@ -95,7 +95,7 @@ async fn write_one(
     let row = found.as_ref().map(|found| found.live()).transpose()?.flatten();
     let env = tx.context().env;
     if divided::changes_pieces(command, &env, row) {
-        if Box::pin(divided::write(tx, command, key, row)).await? {
+        if divided::write(tx, command, key, row).await? {
             events(RowWrite::Put).iter().for_each(|&(class, name)| tx.notify(class, name, key));
         }
         return Ok(());
@@ -296,7 +296,7 @@ async fn bit_op(tx: &mut Tx, op: BitOp, keys: List<'_>) -> Done {
     tx.reply(result.len())
 }
 
-async fn query(tx: &mut Tx, Query { read }: Query<'_>) -> Done {
+pub(super) async fn query(tx: &mut Tx, Query { read }: Query<'_>) -> Done {
     match read {
         Read::MGet { keys } => get_many(tx, keys).await,
         Read::Exists { keys } => {

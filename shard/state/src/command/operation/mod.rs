@@ -260,24 +260,36 @@ impl<'a> Operation<'a> {
     /// The first key of an operation on a collection. For a hash, set or sorted set, also the first
     /// byte string among its arguments, which is nearly always a member of that key, unless it is long.
     /// The flag says whether it has no other key.
+    #[inline]
     pub(crate) fn first_key_and_member(&self) -> Option<(Key<'a>, Option<&'a [u8]>, bool)> {
-        let has_members = match self.0[0] {
-            hash::FAMILY | set::FAMILY | sorted_set::FAMILY => true,
-            list::FAMILY | stream::FAMILY | hyperloglog::FAMILY => false,
+        let member = match self.split() {
+            ([hash::FAMILY, number], input) => hash::Decoded::first_bytes(number, input),
+            ([set::FAMILY, number], input) => set::Decoded::first_bytes(number, input),
+            ([sorted_set::FAMILY, number], input) => sorted_set::Decoded::first_bytes(number, input),
+            ([list::FAMILY | stream::FAMILY | hyperloglog::FAMILY, _], _) => None,
             _ => return None,
         };
-        let (mut first_key, mut member, mut is_only) = (None, None, true);
-        self.visit(&mut |piece| match piece {
-            Piece::Key(key) if first_key.is_none() => first_key = Some(key),
-            Piece::Key(_) => is_only = false,
-            Piece::Bytes(bytes) if has_members && member.is_none() => member = Some(bytes),
-            _ => {}
-        });
+        let (mut first_key, mut is_only) = (self.only_key().map(Key::new), true);
+        if first_key.is_none() {
+            self.for_each_key(|key| (first_key, is_only) = (first_key.or(Some(key)), first_key.is_none()));
+        }
         Some((first_key?, member.filter(|member| !is_long(member)), is_only))
+    }
+
+    /// Its key, if its opcode shows that it uses exactly one.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn only_key(&self) -> Option<&'a [u8]> {
+        let (opcode, mut input) = self.split();
+        Step::has_one_key(opcode).then(|| Argument::take(&mut input).expect(CHECKED))
     }
 
     /// Passes each key of the operation to `each`, including repetitions.
     pub fn for_each_key(&self, mut each: impl FnMut(Key<'a>)) {
+        if let Some(key) = self.only_key() {
+            return each(Key::new(key));
+        }
         self.visit(&mut |piece| {
             if let Piece::Key(key) = piece {
                 each(key);
@@ -338,19 +350,22 @@ pub enum Program<'a> {
 }
 
 impl<'a> Program<'a> {
-    pub(crate) async fn run(self, tx: &mut Tx) -> Done {
-        let step = match self {
-            Self::Operation(operation) | Self::Read(Read::Operation { operation }) => {
-                match operation.decode() {
-                    Decoded::Exec(exec) => return exec.run(tx).await,
-                    Decoded::Step(step) => step,
-                }
-            }
-            Self::Command(command) => Step::Keyspace(keyspace::Decoded::Write(keyspace::Write { command })),
-            Self::Read(read) => Step::Keyspace(keyspace::Decoded::Query(keyspace::Query { read })),
-            Self::Reap(keys) => return keyspace::reap_keys(tx, keys.keys()).await,
-        };
-        step.run(tx).await
+    pub(crate) fn run(self, tx: &mut Tx) -> impl Future<Output = Done> {
+        self.run_with(None, tx)
+    }
+
+    /// `only_key` spares an operation with one key hashing it again.
+    pub(crate) async fn run_with(self, only_key: Option<&Key<'a>>, tx: &mut Tx) -> Done {
+        match self {
+            Self::Operation(operation) | Self::Read(Read::Operation { operation }) => match operation.split()
+            {
+                (Exec::OPCODE, mut input) => Exec::take(&mut input).expect(CHECKED).run(tx).await,
+                _ => Step::run(operation, only_key, tx).await,
+            },
+            Self::Command(command) => keyspace::write(tx, keyspace::Write { command }).await,
+            Self::Read(read) => keyspace::query(tx, keyspace::Query { read }).await,
+            Self::Reap(keys) => keyspace::reap_keys(tx, keys.keys()).await,
+        }
     }
 
     /// Passes each key to `each`. Returns true if the program also affects keys that it does not name.

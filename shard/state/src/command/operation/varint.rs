@@ -27,3 +27,27 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     }
     None
 }
+
+/// Copies a page, and leaves room for a short item.
+pub(crate) fn copy_with_room(page: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(if page.is_empty() { 0 } else { page.len() + 128 });
+    bytes.extend_from_slice(page);
+    bytes
+}
+
+/// Inserts the length of an item and its bytes. Returns the number of new bytes.
+pub(crate) fn insert_item(page: &mut Vec<u8>, offset: usize, item: &[u8]) -> usize {
+    let (end, mut length) = (page.len(), [0; 10]);
+    page.reserve(length.len() + item.len());
+    put_varint(page, item.len() as u64);
+    let length = &mut length[..page.len() - end];
+    page.extend_from_slice(item);
+    let added = page.len() - end;
+    if offset < end {
+        length.copy_from_slice(&page[end..end + added - item.len()]);
+        page.copy_within(offset..end, offset + added);
+        page[offset..][..length.len()].copy_from_slice(length);
+        page[offset + length.len()..offset + added].copy_from_slice(item);
+    }
+    added
+}

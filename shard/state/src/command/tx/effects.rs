@@ -88,6 +88,10 @@ pub(crate) struct PackedRows {
 }
 
 impl PackedRows {
+    pub(super) const fn is_unused(&self) -> bool {
+        self.bytes.capacity() == 0
+    }
+
     fn push(&mut self, row: &[u8], cell: Option<&[u8]>) {
         (row, cell).put(&mut self.bytes);
         self.count += 1;

@@ -24,6 +24,12 @@ impl Elements {
     /// The rows of all collections. Their names are whole row keys.
     pub const ALL: Self = Self { generation: Timestamp::ZERO, prefix: Vec::new() };
 
+    /// The rows that the metadata row with this key refers to.
+    #[inline]
+    pub fn of(metadata: &RowKey, generation: Timestamp) -> Self {
+        Self { generation, prefix: metadata.element_prefix(generation) }
+    }
+
     pub const fn generation(&self) -> Timestamp {
         self.generation
     }
@@ -98,12 +104,37 @@ impl Tx {
             _ => self.version(&row, usize::MAX).await?,
         };
         let Some(OwnedCell::Inline(cell)) = stored.map(|stored| stored.cell) else { return Ok(None) };
-        self.processed_bytes += cell.len();
-        self.element_bytes += cell.len();
-        if cell.len() > TX_PACE_ROW_BYTES {
+        if self.count_element(cell.len()) {
             self.pace_bytes(cell.len()).await?;
         }
         Ok(Some(cell))
+    }
+
+    /// Like [`Tx::element`], but it lends the cell to `with` if the row exists.
+    pub async fn with_element(
+        &mut self,
+        elements: &Elements,
+        name: &[u8],
+        with: &mut dyn FnMut(&[u8]),
+    ) -> Done {
+        if !matches!(self.source, Source::Memory(_)) || self.is_new(elements) {
+            return self.element(elements, name).await.map(|cell| cell.as_deref().map_or((), with));
+        }
+        let mut bytes = 0;
+        self.lend(&elements.row(name), &mut |_, cell| {
+            if let pinion_lsm::Cell::Inline(cell) = cell {
+                bytes = cell.len();
+                with(cell);
+            }
+        })?;
+        if self.count_element(bytes) { self.pace_bytes(bytes).await } else { Ok(()) }
+    }
+
+    /// Returns whether the cell counts as several rows of work.
+    const fn count_element(&mut self, bytes: usize) -> bool {
+        self.processed_bytes += bytes;
+        self.element_bytes += bytes;
+        bytes > TX_PACE_ROW_BYTES
     }
 
     /// Whether a session needs a round trip to read an element row.

@@ -39,10 +39,9 @@ mod row_map;
 mod rows;
 mod sorter;
 mod spill;
+mod stack;
 
-use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Poll, Waker};
 
 use pinion_lsm::{ReadError, Tree, View};
 use pinion_wal::task::{Spawner, Turn};
@@ -67,6 +66,7 @@ pub(crate) use remote::Remote;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
 pub(crate) use sorter::Sorter;
+pub(crate) use stack::Changes;
 
 use crate::command::execute::Env;
 use crate::command::operation::Program;
@@ -250,14 +250,6 @@ pub(crate) struct Tx {
     has_swapped: bool,
 }
 
-#[inline(always)]
-fn poll_once(future: Pin<&mut impl Future<Output = Done>>) -> Done {
-    match future.poll(&mut std::task::Context::from_waker(Waker::noop())) {
-        Poll::Ready(result) => result,
-        Poll::Pending => unreachable!("a transaction over memory never suspends"),
-    }
-}
-
 impl Tx {
     #[inline(always)]
     fn new(context: Context, source: Source, reservation: Option<Reservation>) -> Self {
@@ -281,21 +273,6 @@ impl Tx {
             update: None,
             has_swapped: false,
         }
-    }
-
-    /// Runs a program on the stack, over the rows in memory.
-    pub fn run_now(
-        tree: &Tree,
-        context: Context,
-        reservation: Option<Reservation>,
-        program: Program<'_>,
-    ) -> Result<Outcome, Interrupt> {
-        let mut tx = Self::new(context, Source::Memory(tree.clone()), reservation);
-        let mut result = poll_once(pin!(program.run(&mut tx)));
-        if result.is_ok() && tx.context.notifies_new_keys {
-            result = poll_once(pin!(tx.notify_new_keys()));
-        }
-        tx.finish(result)
     }
 
     /// Creates a transaction over the tree as it is now. Call [`Tx::run`] from a task.
@@ -328,11 +305,11 @@ impl Tx {
             Ok(()) if self.context.notifies_new_keys => Box::pin(self.notify_new_keys()).await,
             result => result,
         };
-        self.finish(result)
+        self.finish(result).map(|()| self.into_outcome())
     }
 
     #[inline(always)]
-    fn finish(mut self, result: Done) -> Result<Outcome, Interrupt> {
+    fn finish(&mut self, result: Done) -> Result<(), Interrupt> {
         match result {
             Ok(()) => {}
             Err(Stop::Interrupt(interrupt)) => return Err(interrupt),
@@ -342,15 +319,20 @@ impl Tx {
         if !self.context.is_logged {
             self.context.lookups.add(self.lookups);
         }
+        Ok(())
+    }
+
+    fn into_outcome(self) -> Outcome {
         let databases = self.has_swapped.then(|| self.context.databases.clone());
         let Self { overlay: writes, reply, removed, events, update, reservation, .. } = self;
-        Ok(Outcome { writes, reply, removed, events, update, databases, _reservation: reservation })
+        Outcome { writes, reply, removed, events, update, databases, _reservation: reservation }
     }
 
     /// Replaces all effects by an error.
     #[cold]
     pub fn fail(&mut self, error: Part<'_>) {
-        (self.overlay, self.reply, self.removed, self.events, self.update) = Default::default();
+        self.overlay = Overlay::new(&self.context.spawner);
+        (self.reply, self.removed, self.events, self.update) = Default::default();
         self.has_swapped = false;
         error.put(&mut self.reply);
     }

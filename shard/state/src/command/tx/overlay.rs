@@ -65,7 +65,7 @@ impl Overlay {
         overlay
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, row: &[u8], hash: u64) -> Option<Option<&[u8]>> {
         self.rows.get(row, hash).map(|written| written.cell.as_deref())
     }
@@ -122,7 +122,7 @@ impl Overlay {
         self.insert_hashed(row, Tree::hash(row), cell)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn insert_hashed(&mut self, row: &[u8], hash: u64, cell: Write) -> Option<usize> {
         let earlier = self.rows.insert(row, hash, Written { cell, step: self.step });
         let own = earlier.as_ref().filter(|earlier| earlier.step != INHERITED);
@@ -150,6 +150,7 @@ impl Overlay {
     }
 
     /// Whether the transaction flushes the database of a row.
+    #[inline(always)]
     pub(super) fn flushes(&self, row: &[u8]) -> bool {
         !self.flushes.is_empty()
             && row.get(1) != Some(&crate::SYSTEM_DATABASE)
@@ -215,6 +216,12 @@ impl Overlay {
     pub fn pop_any(&mut self) -> Option<(&[u8], u64, Write)> {
         debug_assert!(!self.has_inherited, "only a session inherits rows");
         self.rows.pop(false).map(|(row, hash, written)| (row, hash, written.cell))
+    }
+
+    /// Prepares it for another transaction. Returns false unless it is empty and has only small buffers.
+    #[inline]
+    pub(super) fn reset(&mut self) -> bool {
+        self.step == 0 && self.flushes.is_empty() && self.effects.is_unused() && self.rows.reset()
     }
 
     /// The hashes of some rows.

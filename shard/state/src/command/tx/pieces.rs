@@ -111,8 +111,9 @@ impl<'k> Pieces<'k> {
             if !planted::is("changed-piece-forgotten") {
                 self.put_current(tx)?;
             }
-            let cell = tx.element(&self.elements, &name(number)).await?;
-            self.current = Some((number, cell.map_or_else(Vec::new, Vec::from), false));
+            let mut cell = Vec::new();
+            tx.with_element(&self.elements, &name(number), &mut |stored| cell = stored.to_vec()).await?;
+            self.current = Some((number, cell, false));
         }
         let (_, cell, has_changed) = self.current.as_mut().expect("it was loaded above");
         Ok((cell, has_changed))

@@ -58,12 +58,24 @@ impl<V> RowMap<V> {
         self.recent.is_empty() && self.sorted.is_empty()
     }
 
+    /// Prepares it for other rows. Returns false unless it is empty and has only small buffers.
+    #[inline]
+    pub fn reset(&mut self) -> bool {
+        self.names.clear();
+        self.is_empty() && self.recent.capacity() <= FEW_ROWS && self.names.capacity() <= FIRST_NAMES_BYTES
+    }
+
     pub fn has_sorted(&self) -> bool {
         !self.sorted.is_empty()
     }
 
-    #[inline]
+    #[inline(always)]
     fn position(&self, row: &[u8], hash: u64) -> Option<usize> {
+        let is_absent = self.index.is_empty() && self.recent.iter().all(|recent| recent.hash != hash);
+        if is_absent { None } else { self.search(row, hash) }
+    }
+
+    fn search(&self, row: &[u8], hash: u64) -> Option<usize> {
         let is_row = |recent: &Recent<V>| recent.hash == hash && recent.name(&self.names) == row;
         if self.index.is_empty() {
             self.recent.iter().position(is_row)
@@ -72,13 +84,15 @@ impl<V> RowMap<V> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, row: &[u8], hash: u64) -> Option<&V> {
-        self.position(row, hash).map(|at| &self.recent[at].value).or_else(|| self.sorted.get(row))
+        self.position(row, hash)
+            .map(|at| &self.recent[at].value)
+            .or_else(|| self.has_sorted().then(|| self.sorted.get(row))?)
     }
 
     /// Returns the value that it replaces.
-    #[inline]
+    #[inline(always)]
     pub fn insert(&mut self, row: &[u8], hash: u64, value: V) -> Option<V> {
         debug_assert!(!self.is_leaving, "the rows are being taken");
         if self.names.capacity() == 0 {
@@ -134,7 +148,7 @@ impl<V> RowMap<V> {
     }
 
     /// Removes the first row, or any of a few unless it `needs_order`. Until the map is empty, it allows no other access.
-    #[inline]
+    #[inline(always)]
     pub fn pop(&mut self, needs_order: bool) -> Option<(&[u8], u64, V)> {
         if self.has_sorted() {
             self.sorted();

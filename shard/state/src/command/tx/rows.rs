@@ -161,18 +161,48 @@ impl Tx {
     /// Like [`Tx::version`], for a program on the stack.
     #[inline(always)]
     pub(super) fn version_in_memory(&mut self, row: &[u8], bytes_max: usize) -> Done<Version> {
+        let mut version = None;
+        self.lend(row, &mut |at, cell| version = Some(Stored::copy(at, cell, bytes_max)))?;
+        Ok(version)
+    }
+
+    /// Lends the newest visible version of a row, if there is one, to a program on the stack.
+    pub(super) fn lend(&mut self, row: &[u8], with: &mut dyn FnMut(Timestamp, Cell<'_>)) -> Done {
         self.count_row()?;
         let hash = Tree::hash(row);
-        if let Some(version) = self.written(row, hash, bytes_max) {
-            return Ok(version);
+        if let Some(cell) = self.overlay.get(row, hash) {
+            with(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline));
+        } else if !self.overlay.flushes(row)
+            && let Get::OnDisk(_) = self.tree().get(row, hash, self.context.visible_at(), with)
+        {
+            return Err(Interrupt::NeedsTask.into());
         }
-        let mut version = None;
-        match self.tree().get(row, hash, self.context.visible_at(), |at, cell| {
-            version = Some(Stored::copy(at, cell, bytes_max))
-        }) {
-            Get::OnDisk(_) => Err(Interrupt::NeedsTask.into()),
-            _ => Ok(version),
+        Ok(())
+    }
+
+    /// Lends the metadata row of a key, and its row key, to `with`, if the key exists. A value above 64 KiB may be incomplete.
+    pub async fn with_row(&mut self, key: &Key<'_>, mut with: impl FnMut(&RowKey, Row<'_>) -> Done) -> Done {
+        if !matches!(self.source, Source::Memory(_)) {
+            let found = self.find(*key, Need::Prefix(u16::MAX.into())).await?;
+            return found.live()?.map_or(Ok(()), |row| with(&self.metadata_row(key), row));
         }
+        let floor = self.context.marks.floor(self.keyspace().id, key.slot(), self.context.visible_at());
+        let (mut bytes, mut result) = (0, Ok(()));
+        let (name, time_ms) = (self.metadata_row(key), self.context.env.time_ms);
+        self.lend(&name, &mut |at, cell| {
+            if let Cell::Inline(cell) = cell
+                && at >= floor
+            {
+                bytes = cell.len();
+                result = match Row::decode(cell) {
+                    Ok(row) if row.expired(time_ms) => Ok(()),
+                    Ok(row) => with(&name, row),
+                    Err(error) => Err(error.into()),
+                };
+            }
+        })?;
+        self.processed_bytes += bytes;
+        result
     }
 
     /// Reads a row from the disk. The reads of logged commands count how often they overlap.

@@ -30,9 +30,9 @@ pub(super) use name::{Name, PREFIX_BYTES, is_long, resolve};
 pub(super) use ranks::{draw_ranks, sample_size};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::tx::{Class, Done, Elements, Need, Stop, Tx};
+use crate::command::tx::{Class, Done, Elements, Stop, Tx};
 use crate::encoding::row::{Row, RowError};
-use crate::{Key, ReplyError, ValueType};
+use crate::{Key, ReplyError, RowKey, ValueType};
 
 const ENTRY_ROW: u8 = 0;
 const INDEX_ROW: u8 = 1;
@@ -53,13 +53,13 @@ pub(super) fn join<const N: usize>(front: [u8; N], back: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn entry_name(position: u64, field: &[u8]) -> Vec<u8> {
+fn entry_name(position: u64, field: &[u8]) -> RowKey {
     let [_, _, a, b, c, d, e, f] = position.to_be_bytes();
-    join([ENTRY_ROW, a, b, c, d, e, f], field)
+    RowKey::join(&[ENTRY_ROW, a, b, c, d, e, f], field)
 }
 
 /// The name of the entry row of the field with this [`Name`].
-pub(crate) fn entry_name_of(field: &[u8]) -> Vec<u8> {
+pub(crate) fn entry_name_of(field: &[u8]) -> RowKey {
     entry_name(position_of(field), field)
 }
 
@@ -95,30 +95,30 @@ pub(super) struct Head<'k> {
 }
 
 impl<'k> Head<'k> {
-    /// Reads a key. If it exists, `decode` receives its large form, if any, and the rest of its value.
+    /// Reads its key. If that exists, `decode` receives its large form, if any, and the rest of its value.
     /// Fails with WRONGTYPE if the key holds another type.
-    pub async fn open<T>(
+    pub async fn read(
+        &mut self,
         tx: &mut Tx,
-        key: Key<'k>,
-        kind: ValueType,
-        decode: impl FnOnce(Option<Large>, &[u8]) -> Option<T>,
-    ) -> Done<(Self, Option<T>)> {
-        let found = tx.find(key, Need::Prefix(u16::MAX.into())).await?;
-        let row = found.live()?;
-        tx.count_lookup(row.is_some());
-        let Some(row) = row else { return Ok((Self { key, kind, expiry_ms: None }, None)) };
-        if row.kind != kind {
-            return Err(ReplyError::WrongType.into());
-        }
-        let body = match row.generation {
-            None => decode(None, row.value),
-            Some(generation) => row.totals().and_then(|totals @ [len, bytes]| {
-                let large = Large { elements: tx.elements(key, generation), len, bytes };
-                decode(Some(large), &row.value[size_of_val(&totals)..])
-            }),
-        };
-        let body = body.ok_or_else(|| RowError::of(row.value))?;
-        Ok((Self { key, kind, expiry_ms: row.expiry_ms }, Some(body)))
+        mut decode: impl FnMut(Option<Large>, &[u8]) -> Option<()>,
+    ) -> Done {
+        let (Self { key, kind, expiry_ms }, mut exists) = (self, false);
+        let result = tx
+            .with_row(key, |name, row| {
+                (exists, *expiry_ms) = (true, row.expiry_ms);
+                let decoded = match row.generation {
+                    _ if row.kind != *kind => return Err(ReplyError::WrongType.into()),
+                    None => decode(None, row.value),
+                    Some(generation) => row.totals().and_then(|totals @ [len, bytes]| {
+                        let large = Large { elements: Elements::of(name, generation), len, bytes };
+                        decode(Some(large), &row.value[size_of_val(&totals)..])
+                    }),
+                };
+                decoded.ok_or_else(|| RowError::of(row.value).into())
+            })
+            .await;
+        tx.count_lookup(exists);
+        result
     }
 
     /// Writes the metadata row: the totals of the large form, if any, and then `rest`.
@@ -171,10 +171,26 @@ impl Large {
         Ok(Some(Stored { index_key, value: cell }))
     }
 
+    /// Like [`Large::get`], but it lends the index key and the value to `with`.
+    pub async fn peek<T>(
+        &self,
+        tx: &mut Tx,
+        field: &Name<'_>,
+        with: impl Fn(Option<u64>, &[u8]) -> T,
+    ) -> Done<Option<T>> {
+        let mut found = Ok(None);
+        let mut lend =
+            |cell: &[u8]| found = split_cell(cell).map(|(index_key, value)| Some(with(index_key, value)));
+        tx.with_element(&self.elements, &entry_name_of(field.bytes()), &mut lend).await?;
+        Ok(found?)
+    }
+
     /// Lets a session fetch the entry rows of some fields side by side.
     pub async fn fetch(&self, tx: &mut Tx, entries: &[Entry]) -> Done {
-        let names =
-            entries.iter().filter(|entry| !is_long(&entry.field)).map(|entry| entry_name_of(&entry.field));
+        let names = entries
+            .iter()
+            .filter(|entry| !is_long(&entry.field))
+            .map(|entry| entry_name_of(&entry.field).to_vec());
         if entries.len() > 1 { Box::pin(tx.fetch_elements(&self.elements, names)).await } else { Ok(()) }
     }
 
@@ -194,7 +210,10 @@ impl Large {
         self.bytes -= old_bytes.map_or(0, |old| field.member_bytes() + old) as u64;
         let cell = match index_key {
             None => join([0], value),
-            Some(index_key) => [&[1][..], &index_key.to_le_bytes(), value].concat(),
+            Some(index_key) => {
+                let [a, b, c, d, e, f, g, h] = index_key.to_le_bytes();
+                join([1, a, b, c, d, e, f, g, h], value)
+            }
         };
         tx.put_element(&self.elements, &entry_name_of(field.bytes()), cell)
     }
@@ -231,7 +250,7 @@ mod tests {
     #[test]
     fn stored_dictionaries_keep_their_encoding() {
         // The XXH3-64 of no bytes is 0x2d06_8005_38d3_94c2.
-        assert_eq!(entry_name(position_of(b""), b"f"), [0, 0x2d, 0x06, 0x80, 0x05, 0x38, 0xd3, b'f']);
+        assert_eq!(*entry_name(position_of(b""), b"f"), [0, 0x2d, 0x06, 0x80, 0x05, 0x38, 0xd3, b'f']);
         assert_eq!(index_name(0x0102, b"f"), [1, 0, 0, 0, 0, 0, 0, 1, 2, b'f']);
         assert_eq!(split_cell(b"\0v"), Ok((None, &b"v"[..])));
         assert_eq!(split_cell(b"\x01\x02\x01\0\0\0\0\0\0v"), Ok((Some(0x0102), &b"v"[..])));

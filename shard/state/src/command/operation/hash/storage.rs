@@ -43,12 +43,18 @@ fn is_live(tx: &Tx, stored: &Stored) -> bool {
 impl<'k> Hash<'k> {
     /// Fails with WRONGTYPE if the key holds another type.
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
-        let (head, body) = Head::open(tx, key, ValueType::Hash, |large, rest| match large {
-            None => Inline::decode(rest).map(Body::Inline),
-            Some(large) => Deadlines::decode(rest).map(|deadlines| Body::Large(large, deadlines)),
-        })
-        .await?;
-        Ok(Self { head, body: body.unwrap_or_else(|| Body::Inline(Inline::default())), new_deadlines: 0 })
+        let head = Head { key, kind: ValueType::Hash, expiry_ms: None };
+        let mut hash = Self { head, body: Body::Inline(Inline::default()), new_deadlines: 0 };
+        hash.head
+            .read(tx, |large, rest| {
+                hash.body = match large {
+                    None => Body::Inline(Inline::decode(rest)?),
+                    Some(large) => Body::Large(large, Deadlines::decode(rest)?),
+                };
+                Some(())
+            })
+            .await?;
+        Ok(hash)
     }
 
     /// The number of fields that have not expired.
@@ -118,11 +124,12 @@ impl<'k> Hash<'k> {
         };
         tx.pace_member(field).await?;
         let field = &Name::of(field);
-        let old = large.get(tx, field).await?;
-        large.put(tx, (field, value), deadline_ms, old.as_ref().map(|old| old.value.len()))?;
-        deadlines.change(tx, large, field, old.as_ref().and_then(|old| old.index_key), deadline_ms)?;
+        let old = large.peek(tx, field, |deadline_ms, value| (deadline_ms, value.len())).await?;
+        large.put(tx, (field, value), deadline_ms, old.map(|(_, bytes)| bytes))?;
+        let old_deadline_ms = old.and_then(|(deadline_ms, _)| deadline_ms);
+        deadlines.change(tx, large, field, old_deadline_ms, deadline_ms)?;
         self.new_deadlines += u64::from(deadline_ms.is_some());
-        Ok(old.is_none_or(|old| !is_live(tx, &old)))
+        Ok(old.is_none() || old_deadline_ms.is_some_and(|at| at < tx.context().env.time_ms))
     }
 
     /// Removes a field, and returns whether it existed. Call [`Hash::save`] after the last change.

@@ -3,6 +3,7 @@
 //! Each element is its length as a varint (LEB128), then its bytes.
 
 use super::End;
+use crate::operation::varint::{copy_with_room, insert_item};
 pub(super) use crate::operation::varint::{put_varint, take_varint};
 
 /// Consecutive elements in their stored form.
@@ -28,10 +29,10 @@ fn take_element<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 impl Chunk {
     /// Returns `None` if `bytes` are not whole elements.
-    pub fn decode(bytes: Vec<u8>) -> Option<Self> {
-        let mut rest = &bytes[..];
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut rest = bytes;
         let len = std::iter::from_fn(|| take_element(&mut rest)).count();
-        rest.is_empty().then_some(Self { bytes, len })
+        rest.is_empty().then(|| Self { bytes: copy_with_room(bytes), len })
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -80,11 +81,8 @@ impl Chunk {
 
     /// Inserts an element so that it gets this index.
     pub fn insert(&mut self, index: usize, element: &[u8]) {
-        let (offset, size) = (self.offset(index), stored_bytes(element));
-        self.bytes.reserve(size);
-        put_varint(&mut self.bytes, element.len() as u64);
-        self.bytes.extend_from_slice(element);
-        self.bytes[offset..].rotate_right(size);
+        let offset = self.offset(index);
+        insert_item(&mut self.bytes, offset, element);
         self.len += 1;
     }
 
@@ -114,7 +112,7 @@ impl Chunk {
         let offset = self.offset(end.choose(count, self.len - count));
         self.len -= count;
         let extent = end.choose(0..offset, offset..self.size());
-        Self { bytes: self.bytes.drain(extent).collect(), len: count }
+        Self { bytes: self.bytes.drain(extent).as_slice().to_vec(), len: count }
     }
 
     /// How many elements at one end fit in `bytes_max`.

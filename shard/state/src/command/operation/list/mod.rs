@@ -40,6 +40,8 @@ impl End {
 
 /// One byte: 0 for left, 1 for right.
 impl<'a> Argument<'a> for End {
+    const KEYS_MAX: u8 = 0;
+
     fn put(&self, out: &mut Vec<u8>) {
         (*self == Self::Right).put(out);
     }

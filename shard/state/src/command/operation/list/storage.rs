@@ -17,9 +17,9 @@ use std::ops::Range;
 use super::End;
 use super::chunk::{Chunk, put_varint, stored_bytes, take_varint};
 use super::tree::{LEAF_BYTES_MAX, Tree};
-use crate::command::tx::{Done, Need, Tx};
+use crate::command::tx::{Done, Elements, Tx};
 use crate::encoding::row::{Row, RowError};
-use crate::{Key, ReplyError, ValueType};
+use crate::{Key, ReplyError, RowKey, ValueType};
 
 /// The bounds on the size from which a buffer moves to the tree.
 const BUFFER_BYTES: [usize; 2] = [256, 1024];
@@ -88,32 +88,36 @@ impl<'k> List<'k> {
 
     /// Fails with WRONGTYPE if the key holds another type.
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
-        let found = tx.find(key, Need::Prefix(u16::MAX.into())).await?;
-        let row = found.live()?;
-        tx.count_lookup(row.is_some());
-        match row {
-            None => Ok(Self::new(key, None)),
-            Some(row) if row.kind != ValueType::List => Err(ReplyError::WrongType.into()),
-            Some(row) => Ok(Self::decode(tx, key, &row).ok_or_else(|| RowError::of(row.value))?),
-        }
+        let (mut list, mut exists) = (Self::new(key, None), false);
+        let result = tx
+            .with_row(&key, |name, row| {
+                exists = true;
+                if row.kind != ValueType::List {
+                    return Err(ReplyError::WrongType.into());
+                }
+                list.decode(name, &row).ok_or_else(|| RowError::of(row.value).into())
+            })
+            .await;
+        tx.count_lookup(exists);
+        result.map(|()| list)
     }
 
-    fn decode(tx: &Tx, key: Key<'k>, row: &Row<'_>) -> Option<Self> {
-        let mut list = Self::new(key, row.expiry_ms);
+    fn decode(&mut self, name: &RowKey, row: &Row<'_>) -> Option<()> {
+        self.expiry_ms = row.expiry_ms;
         let Some(generation) = row.generation else {
-            list.buffers[0] = Chunk::decode(row.value.to_vec())?;
-            return Some(list);
+            self.buffers[0] = Chunk::decode(row.value)?;
+            return Some(());
         };
         let [len, bytes] = row.totals()?;
         let mut rest = &row.value[2 * size_of::<u64>()..];
         let mut number = || take_varint(&mut rest);
         let (header, left_bytes) = ([number()?, number()?, number()?], number()?);
         let (left, right) = rest.split_at_checked(left_bytes as usize)?;
-        list.buffers = [Chunk::decode(left.to_vec())?, Chunk::decode(right.to_vec())?];
+        self.buffers = [Chunk::decode(left)?, Chunk::decode(right)?];
         let (len, bytes) =
-            ((len as usize).checked_sub(list.len())?, (bytes as usize).checked_sub(rest.len())?);
-        list.tree = Some(Tree::open(tx.elements(key, generation), header, len, bytes));
-        Some(list)
+            ((len as usize).checked_sub(self.len())?, (bytes as usize).checked_sub(rest.len())?);
+        self.tree = Some(Tree::open(Elements::of(name, generation), header, len, bytes));
+        Some(())
     }
 
     pub const fn key(&self) -> Key<'k> {

@@ -107,20 +107,17 @@ impl Tree {
         self.root.bytes
     }
 
-    async fn read(&self, tx: &mut Tx, link: Link) -> Done<bytes::Bytes> {
-        Ok(tx.element(&self.rows, &link.id.to_be_bytes()).await?.ok_or(RowError::of(b""))?)
-    }
-
     async fn read_links(&self, tx: &mut Tx, link: Link) -> Done<Vec<Link>> {
-        let cell = self.read(tx, link).await?;
+        let mut links = None;
+        tx.with_element(&self.rows, &link.id.to_be_bytes(), &mut |cell| links = decode_links(cell)).await?;
         let is_sound = |links: &Vec<Link>| links.iter().map(|child| child.len).sum::<usize>() == link.len;
-        Ok(decode_links(&cell).filter(is_sound).ok_or_else(|| RowError::of(&cell))?)
+        Ok(links.filter(is_sound).ok_or_else(|| RowError::of(b""))?)
     }
 
     async fn read_chunk(&self, tx: &mut Tx, link: Link) -> Done<Chunk> {
-        let cell = self.read(tx, link).await?;
-        let damaged = RowError::of(&cell);
-        Ok(Chunk::decode(cell.into()).filter(|leaf| leaf.len() == link.len).ok_or(damaged)?)
+        let mut leaf = None;
+        tx.with_element(&self.rows, &link.id.to_be_bytes(), &mut |cell| leaf = Chunk::decode(cell)).await?;
+        Ok(leaf.filter(|leaf| leaf.len() == link.len).ok_or_else(|| RowError::of(b""))?)
     }
 
     /// Reads the leaf at the end of a path.

@@ -60,7 +60,9 @@ fn place(large: &mut Large, tx: &mut Tx, member: &Name<'_>, rank: u64, is_new: b
 }
 
 async fn name_at(large: &Large, tx: &mut Tx, rank: u64) -> Done<Vec<u8>> {
-    Ok(tx.element(&large.elements, &index_name(rank, b"")).await?.ok_or_else(inconsistent)?.into())
+    let mut name = None;
+    tx.with_element(&large.elements, &index_name(rank, b""), &mut |cell| name = Some(cell.to_vec())).await?;
+    name.ok_or_else(inconsistent)
 }
 
 async fn remove_ranked(large: &mut Large, tx: &mut Tx, member: &Name<'_>, rank: u64) -> Done {
@@ -77,14 +79,19 @@ async fn remove_ranked(large: &mut Large, tx: &mut Tx, member: &Name<'_>, rank: 
 impl<'k> Set<'k> {
     /// Fails with WRONGTYPE if the key holds another type.
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
-        let (head, body) = Head::open(tx, key, ValueType::Set, |large, rest| match (large, rest) {
-            (Some(large), []) => Some(Body::Large(large)),
-            (None, [INLINE_FORMAT, entries @ ..]) => Inline::decode(entries).map(Body::Inline),
-            (None, [width, integers @ ..]) => Integers::decode(*width, integers).map(Body::Integers),
-            _ => None,
-        })
-        .await?;
-        Ok(Self { head, body: body.unwrap_or_else(|| Body::Integers(Integers::default())) })
+        let mut set = Self::new(key, None);
+        set.head
+            .read(tx, |large, rest| {
+                set.body = match (large, rest) {
+                    (Some(large), []) => Body::Large(large),
+                    (None, [INLINE_FORMAT, entries @ ..]) => Body::Inline(Inline::decode(entries)?),
+                    (None, [width, integers @ ..]) => Body::Integers(Integers::decode(*width, integers)?),
+                    _ => return None,
+                };
+                Some(())
+            })
+            .await?;
+        Ok(set)
     }
 
     /// An empty set that replaces whatever the key holds. Finish reading the old value before the
@@ -146,7 +153,7 @@ impl<'k> Set<'k> {
             Body::Inline(inline) => inline.get(member).is_some(),
             Body::Large(large) => {
                 tx.pace_member(member).await?;
-                return Ok(large.get(tx, &Name::of(member)).await?.is_some());
+                return Ok(large.peek(tx, &Name::of(member), |_, _| ()).await?.is_some());
             }
         };
         tx.pace().await.map(|()| found)

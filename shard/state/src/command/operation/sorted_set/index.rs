@@ -27,7 +27,7 @@
 
 use std::ops::Range;
 
-use super::page::{Page, put_varint, take_varint};
+use super::page::{Page, is_less, put_varint, take_varint};
 use super::score::SCORE_BYTES;
 use crate::command::operation::dictionary::{Name, PREFIX_BYTES, inconsistent};
 use crate::command::tx::{Done, Elements, Tx};
@@ -171,7 +171,7 @@ impl Index {
 
     /// Writes the changed pages. Returns the header: the root's id, then the number of ids, the
     /// height and the root's counts in LEB128.
-    pub fn close(mut self, tx: &mut Tx) -> Done<Vec<u8>> {
+    pub fn close(&mut self, tx: &mut Tx) -> Done<Vec<u8>> {
         let mut header = Vec::with_capacity(3 * CHILDREN_MAX);
         header.extend_from_slice(&self.root);
         put_varint(&mut header, self.ids);
@@ -192,24 +192,37 @@ impl Index {
         id
     }
 
-    async fn load(&self, tx: &mut Tx, id: Id, depth: usize) -> Done<Node> {
-        let is_leaf = depth == self.height;
-        if !is_leaf && depth > 0 {
-            tx.prefetch_elements(&self.elements, [&row_name(PAGE_ROW, id), &row_name(COUNTS_ROW, id)]);
+    /// Appends a node to the path.
+    async fn load(&mut self, tx: &mut Tx, id: Id) -> Done {
+        let (depth, mut page, mut counts) = (self.path.len(), None, None);
+        let item_bytes_min = if depth == self.height { SCORE_BYTES } else { ID_BYTES };
+        tx.with_element(&self.elements, &row_name(PAGE_ROW, id), &mut |cell| {
+            page = Page::decode(cell, item_bytes_min)
+        })
+        .await?;
+        let page = page.ok_or_else(inconsistent)?;
+        if depth < self.height {
+            let mut decode = |cell: &[u8]| counts = decode_counts(cell, page.len());
+            match depth {
+                0 => decode(&self.root_counts),
+                _ => tx.with_element(&self.elements, &row_name(COUNTS_ROW, id), &mut decode).await?,
+            }
+            counts.as_ref().ok_or_else(inconsistent)?;
         }
-        let cell = tx.element(&self.elements, &row_name(PAGE_ROW, id)).await?.ok_or_else(inconsistent)?;
-        let page = Page::decode(cell.into(), if is_leaf { SCORE_BYTES } else { ID_BYTES })
-            .ok_or_else(inconsistent)?;
-        if is_leaf {
-            return Ok(Node { id, page, ..Node::default() });
+        // A command that spills reads many leaves in order.
+        if depth + 1 == self.height && tx.may_spill() {
+            let leaves = page.items().filter_map(<[u8]>::first_chunk);
+            Box::pin(tx.fetch_elements(&self.elements, leaves.map(|&id| row_name(PAGE_ROW, id)))).await?;
         }
-        let counts = if depth == 0 {
-            decode_counts(&self.root_counts, page.len())
-        } else {
-            let cell = tx.element(&self.elements, &row_name(COUNTS_ROW, id)).await?;
-            cell.and_then(|cell| decode_counts(&cell, page.len()))
-        };
-        Ok(Node { id, page, counts: Some(counts.ok_or_else(inconsistent)?), ..Node::default() })
+        self.path.push(Node {
+            id,
+            page,
+            counts,
+            child: 0,
+            is_page_changed: false,
+            are_counts_changed: false,
+        });
+        Ok(())
     }
 
     fn write(&self, tx: &mut Tx, node: Node) -> Done {
@@ -238,18 +251,11 @@ impl Index {
         for depth in 0..=self.height {
             if self.path.get(depth).is_none_or(|node| node.id != id) {
                 self.truncate_path(tx, depth)?;
-                let node = self.load(tx, id, depth).await?;
-                // A command that spills reads many leaves in order.
-                if tx.may_spill() && depth + 1 == self.height {
-                    let leaves = node.page.items().filter_map(<[u8]>::first_chunk);
-                    Box::pin(tx.fetch_elements(&self.elements, leaves.map(|&id| row_name(PAGE_ROW, id))))
-                        .await?;
-                }
-                self.path.push(node);
+                self.load(tx, id).await?;
             }
             let Node { page, counts: Some(counts), child, .. } = &mut self.path[depth] else { break };
             *child = match target {
-                Target::Key(key) => page.count_while(1, |item| &item[ID_BYTES..] <= key),
+                Target::Key(key) => page.count_while(1, |item| !is_less(key, &item[ID_BYTES..])),
                 Target::Rank(wanted) => {
                     let mut end = rank;
                     let contains_rank = |count: &u64| {
@@ -328,6 +334,13 @@ impl Index {
     async fn seek_key(&mut self, tx: &mut Tx, key: &[u8], is_new: bool) -> Done<usize> {
         if is_in_run(key) {
             return Box::pin(self.seek_in_run(tx, key, is_new)).await;
+        }
+        // A pop has just read its key at one end of the leaf.
+        if let Some(Node { page, .. }) =
+            self.path.get(self.height).filter(|leaf| !is_new && leaf.page.len() > 0)
+            && let Some(index) = [0, page.len() - 1].into_iter().find(|&index| page.item(index) == key)
+        {
+            return Ok(index);
         }
         self.seek(tx, Target::Key(key)).await.map(|()| self.path[self.height].page.position(key))
     }

@@ -1,5 +1,6 @@
 //! The sorted set commands.
 
+mod changes;
 mod combine;
 mod index;
 mod page;
@@ -162,7 +163,7 @@ async fn zpop(tx: &mut Tx, ZPop { key, is_max, count }: ZPop<'_>) -> Done {
     if count.is_none() {
         tx.reply(Part::Array(if set.len() == 0 { 0 } else { 2 }))?;
     }
-    Box::pin(pop(tx, set, is_max, count.unwrap_or(1), count.map_or(Listing::Bare, |_| Listing::Pairs))).await
+    pop(tx, set, is_max, count.unwrap_or(1), count.map_or(Listing::Bare, |_| Listing::Pairs)).await
 }
 
 /// Pops from the first key that has members. Returns false, and does not reply, if none has any.

@@ -1,5 +1,6 @@
 //! A page: a list of byte strings in one row. Each item is its length (LEB128), then its bytes.
 
+use crate::operation::varint::{copy_with_room, insert_item};
 pub(super) use crate::operation::varint::{put_varint, take_varint};
 
 #[inline]
@@ -9,10 +10,15 @@ fn take_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Compares sort keys or their prefixes. The scores mostly decide.
-#[inline]
-fn is_less(a: &[u8], b: &[u8]) -> bool {
+#[inline(always)]
+pub(super) fn is_less(a: &[u8], b: &[u8]) -> bool {
     match (a.first_chunk(), b.first_chunk()) {
         (Some(&a), Some(&b)) if a != b => u64::from_be_bytes(a) < u64::from_be_bytes(b),
+        (Some(&a), None) if let (Some(&first), Some(&last)) = (b.first_chunk(), b.last_chunk()) => {
+            let [first, last] = [first, last].map(|word| u64::from(u32::from_be_bytes(word)));
+            u64::from_be_bytes(a) < first << 32 | last << (64 - 8 * b.len())
+        }
+        (Some(a), None) => a.iter().zip(b).find(|(a, b)| a != b).is_some_and(|(a, b)| a < b),
         _ => a < b,
     }
 }
@@ -26,7 +32,9 @@ pub(super) struct Page {
 
 impl Page {
     /// Returns `None` unless `bytes` are whole items of at least `item_bytes_min` bytes.
-    pub fn decode(bytes: Vec<u8>, item_bytes_min: usize) -> Option<Self> {
+    pub fn decode(bytes: &[u8], item_bytes_min: usize) -> Option<Self> {
+        // The copy comes first, because its cache misses overlap.
+        let bytes = copy_with_room(bytes);
         let (mut start, mut starts) = (0, Vec::with_capacity(64));
         while let Some(&len) = bytes.get(start) {
             starts.push(start);
@@ -53,8 +61,16 @@ impl Page {
         self.starts.len()
     }
 
-    #[inline]
+    #[inline(always)]
     fn item_at(&self, start: usize) -> &[u8] {
+        match self.bytes[start] {
+            len @ ..0x80 => &self.bytes[start + 1..start + 1 + usize::from(len)],
+            _ => self.long_item_at(start),
+        }
+    }
+
+    #[inline(never)]
+    fn long_item_at(&self, start: usize) -> &[u8] {
         take_item(&mut &self.bytes[start..]).expect("items are checked when a page is decoded")
     }
 
@@ -81,11 +97,8 @@ impl Page {
     }
 
     pub fn insert(&mut self, index: usize, item: &[u8]) {
-        let (start, end) = (self.start(index), self.bytes.len());
-        put_varint(&mut self.bytes, item.len() as u64);
-        self.bytes.extend_from_slice(item);
-        let added = self.bytes.len() - end;
-        self.bytes[start..].rotate_right(added);
+        let start = self.start(index);
+        let added = insert_item(&mut self.bytes, start, item);
         self.starts[index..].iter_mut().for_each(|later| *later += added);
         self.starts.insert(index, start);
     }
@@ -101,5 +114,17 @@ impl Page {
         let start = self.start(index);
         let starts = self.starts.drain(index..).map(|later| later - start).collect();
         Self { bytes: self.bytes.split_off(start), starts }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn keys_and_their_prefixes_compare_as_bytes() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..100_000 {
+            let [a, b] = [(); 2].map(|()| Vec::from_iter((0..rng.u8(..11)).map(|_| rng.u8(..5) / 4 * 200)));
+            assert_eq!(super::is_less(&a, &b), a < b, "{a:?} {b:?}");
+        }
     }
 }

@@ -23,6 +23,8 @@ pub enum Span<'a> {
 
 /// A span is a tag (0 to 2), then its ends.
 impl<'a> Argument<'a> for Span<'a> {
+    const KEYS_MAX: u8 = 0;
+
     fn put(&self, out: &mut Vec<u8>) {
         match *self {
             Self::Ranks(ends) => (0_u8, ends).put(out),

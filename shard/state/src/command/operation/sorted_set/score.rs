@@ -19,6 +19,8 @@ const DIGITS: i32 = 17;
 
 /// A floating-point argument is its IEEE 754 bits. It is never NaN.
 impl<'a> Argument<'a> for f64 {
+    const KEYS_MAX: u8 = 0;
+
     fn put(&self, out: &mut Vec<u8>) {
         self.to_bits().put(out);
     }
@@ -105,7 +107,7 @@ impl ScoreText {
             return out.write_all(b"inf");
         }
         if magnitude < 1e17 && (magnitude as u64) as f64 == magnitude {
-            return write!(out, "{}", magnitude as u64);
+            return out.write_all(itoa::Buffer::new().format(magnitude as u64).as_bytes());
         }
         let scientific = format!("{magnitude:.16e}");
         let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");

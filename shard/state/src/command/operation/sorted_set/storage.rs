@@ -6,17 +6,16 @@
 //! - a large [`dictionary`], which maps each member to the score's part of its sort key;
 //! - an [`Index`] of the sort keys, whose header follows the totals in the metadata row.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry as MapEntry;
 use std::ops::Range;
 
+use super::changes::Changes;
 use super::index::Index;
 use super::page::Page;
 use super::score::{SCORE_BYTES, sort_key, split_sort_key};
 use crate::command::operation::dictionary::{
     self, Entries, Entry, Head, Name, PREFIX_BYTES, inconsistent, is_long, resolve,
 };
-use crate::command::tx::{Class, Done, Gradual, Need, Sorter, Stop, Tx};
+use crate::command::tx::{Class, Done, Need, Sorter, Stop, Tx};
 use crate::{Key, ReplyError, ValueType};
 
 /// What an entry of a map in memory costs besides its key.
@@ -37,15 +36,13 @@ pub(crate) struct SortedSet<'k> {
 
 enum Body {
     Inline(Page),
-    Large(Large),
+    Large(Box<Large>),
 }
 
 struct Large {
     members: dictionary::Large,
     index: Index,
-    /// Sort keys to insert into the index (true) or to remove from it. They are applied in order,
-    /// so that a command with many members writes each page about once.
-    changes: Gradual<BTreeMap<Vec<u8>, bool>>,
+    changes: Changes,
     /// The long member that [`SortedSet::at`] has returned last.
     long_member: Vec<u8>,
 }
@@ -99,14 +96,19 @@ impl<'k> SortedSet<'k> {
 
     /// Fails with WRONGTYPE if the key holds another type.
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
-        let changes = tx.gradual();
-        let decode = |members: Option<dictionary::Large>, rest: &[u8]| match members {
-            None => Page::decode(rest.to_vec(), SCORE_BYTES).map(Body::Inline),
-            Some(members) => Index::open(members.elements.clone(), rest)
-                .map(|index| Body::Large(Large { members, index, changes, long_member: Vec::new() })),
-        };
-        let (head, body) = Head::open(tx, key, ValueType::SortedSet, decode).await?;
-        Ok(Self { head, body: body.unwrap_or(Body::Inline(Page::default())) })
+        let mut set = Self::new(key);
+        set.head
+            .read(tx, |members, rest| {
+                set.body = match members {
+                    None => Body::Inline(Page::decode(rest, SCORE_BYTES)?),
+                    Some(members) => {
+                        Body::Large(Large::new(Index::open(members.elements.clone(), rest)?, members))
+                    }
+                };
+                Some(())
+            })
+            .await?;
+        Ok(set)
     }
 
     pub const fn key(&self) -> Key<'k> {
@@ -134,12 +136,7 @@ impl<'k> SortedSet<'k> {
             }
             Body::Large(large) => {
                 tx.pace_member(member).await?;
-                large
-                    .members
-                    .get(tx, &Name::of(member))
-                    .await?
-                    .map(|stored| score_of(&stored.value))
-                    .transpose()
+                large.members.peek(tx, &Name::of(member), |_, value| score_of(value)).await?.transpose()
             }
         }
     }
@@ -160,12 +157,7 @@ impl<'k> SortedSet<'k> {
         }
         if page.bytes().len() > usize::from(tx.limits().inline_bytes_max) {
             let members = dictionary::Large::new(tx, self.head.key);
-            let mut large = Large {
-                index: Index::new(members.elements.clone()),
-                members,
-                changes: tx.gradual(),
-                long_member: Vec::new(),
-            };
+            let mut large = Large::new(Index::new(members.elements.clone()), members);
             for key in page.items() {
                 large.change(tx, &Name::of(&key[SCORE_BYTES..]), None, Some(score_of(key)?))?;
             }
@@ -188,7 +180,7 @@ impl<'k> SortedSet<'k> {
         tx.pace().await?;
         let Large { members, index, long_member, .. } = match &mut self.body {
             Body::Inline(page) => return split_sort_key(page.item(rank as usize)).ok_or_else(inconsistent),
-            Body::Large(large) => large,
+            Body::Large(large) => &mut **large,
         };
         let (score, name) = split_sort_key(index.key_at(tx, rank).await?).ok_or_else(inconsistent)?;
         if !is_long(name) {
@@ -252,8 +244,7 @@ impl<'k> SortedSet<'k> {
         }
         match self.body {
             Body::Inline(page) => self.head.save(tx, None, &[page.bytes()]),
-            // Boxed, because all operations share one future.
-            Body::Large(large) => Box::pin(large.save(tx, self.head)).await,
+            Body::Large(mut large) => large.save(tx, &self.head).await,
         }
     }
 
@@ -301,7 +292,8 @@ impl<'k> SortedSet<'k> {
 
     /// Whether a command that spills should copy the other members instead of removing so many.
     fn should_copy_rest(&self, removed: u64) -> bool {
-        let Body::Large(Large { members, .. }) = &self.body else { return false };
+        let Body::Large(large) = &self.body else { return false };
+        let members = &large.members;
         let name_bytes = (members.bytes / members.len).min(PREFIX_BYTES as u64);
         let tombstone_bytes = name_bytes + (2 * self.key().bytes().len() + ENTRY_OVERHEAD_BYTES) as u64;
         removed >= members.len / 2 || removed * tombstone_bytes > REMOVED_BYTES_MAX
@@ -354,7 +346,12 @@ impl<'k> Builder<'k> {
 }
 
 impl Large {
-    async fn save(mut self, tx: &mut Tx, head: Head<'_>) -> Done {
+    #[inline]
+    fn new(index: Index, members: dictionary::Large) -> Box<Self> {
+        Box::new(Self { members, index, changes: Changes::default(), long_member: Vec::new() })
+    }
+
+    async fn save(&mut self, tx: &mut Tx, head: &Head<'_>) -> Done {
         self.update_index(tx).await?;
         let header = self.index.close(tx)?;
         head.save(tx, Some(&self.members), &[&header])
@@ -392,10 +389,7 @@ impl Large {
         }
         for (key, is_insert) in old.map(|key| (key, false)).into_iter().chain(new.map(|key| (key, true))) {
             tx.reserve(key.len() + ENTRY_OVERHEAD_BYTES)?;
-            match self.changes.entry(key) {
-                MapEntry::Occupied(opposite) => _ = opposite.remove(),
-                MapEntry::Vacant(slot) => _ = slot.insert(is_insert),
-            }
+            self.changes.add(tx, key, is_insert);
         }
         Ok(())
     }

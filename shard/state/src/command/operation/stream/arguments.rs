@@ -135,6 +135,8 @@ pub struct Claim {
 macro_rules! struct_arguments {
     ($($name:ident { $($field:ident),* })*) => {$(
         impl<'a> Argument<'a> for $name {
+            const KEYS_MAX: u8 = 0;
+
             fn put(&self, out: &mut Vec<u8>) {
                 $(self.$field.put(out);)*
             }
@@ -154,6 +156,8 @@ macro_rules! struct_arguments {
 macro_rules! enum_arguments {
     ($($name:ident { $($tag:literal $variant:ident $(($value:ident))?),* })*) => {$(
         impl<'a> Argument<'a> for $name {
+            const KEYS_MAX: u8 = 0;
+
             fn put(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Self::$variant $(($value))? => {

@@ -49,13 +49,18 @@ impl Block {
     pub fn decode(mut input: &[u8]) -> Option<Self> {
         let [number, added, bytes, ms, sequence] = take_numbers(&mut input)?;
         let last_added = Id { ms, sequence };
-        let (mut ids, mut ms) = (Vec::with_capacity(added.min(BLOCK_ENTRIES) as usize + 1), 0_u64);
+        let (mut ids, mut ms) = (Vec::with_capacity(added.min(BLOCK_ENTRIES) as usize + 4), 0_u64);
         let (runs, mut closed) = (input, (0, 0));
         while !input.is_empty() {
             closed = (runs.len() - input.len(), ids.len());
             let [elapsed_ms, first, len] = take_numbers(&mut input).filter(|run| run[2] <= BLOCK_ENTRIES)?;
             ms = ms.checked_add(elapsed_ms)?;
-            (0..len).for_each(|offset| ids.push(Id { ms, sequence: first.wrapping_add(offset) }));
+            // Most runs are short. A constant count spares them a mispredicted branch.
+            let (end, id) =
+                (ids.len() + len as usize, |offset| Id { ms, sequence: first.wrapping_add(offset) });
+            ids.extend([id(0), id(1), id(2), id(3)]);
+            (4..len).for_each(|offset| ids.push(id(offset)));
+            ids.truncate(end);
         }
         Some(Self {
             number,

@@ -16,7 +16,9 @@ pub(super) const fn number(count: u64) -> Part<'static> {
 
 pub(super) fn reply_id(tx: &mut Tx, id: Id) -> Done {
     let mut text = std::io::Cursor::new([0; 41]);
-    write!(text, "{id}").expect("two numbers and a hyphen fit");
+    for part in [itoa::Buffer::new().format(id.ms), "-", itoa::Buffer::new().format(id.sequence)] {
+        text.write_all(part.as_bytes()).expect("two numbers and a hyphen fit");
+    }
     tx.reply(Part::Bulk(&text.get_ref()[..text.position() as usize]))
 }
 

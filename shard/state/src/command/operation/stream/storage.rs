@@ -22,9 +22,9 @@ use super::garbage::Garbage;
 use super::rows::{BLOCK_INDEX, FIRST_FREE_NUMBER, Kind, Name, Rows};
 use super::tree::{Seek, Tree};
 use super::{Id, Keep, Trim};
-use crate::command::tx::{Done, Need, Tx};
+use crate::command::tx::{Done, Elements, Tx};
 use crate::encoding::row::{Row, RowError};
-use crate::{Key, ReplyError, ValueType};
+use crate::{Key, ReplyError, RowKey, ValueType};
 
 /// A trim deletes the rows of about this many entries itself. It leaves the rest to the garbage collector.
 const TRIM_DELETES_MAX: u64 = 1_000;
@@ -146,24 +146,28 @@ impl Entries {
 impl<'k> Stream<'k> {
     /// Returns `None` if the key does not exist. Fails with WRONGTYPE if it holds another type.
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Option<Self>> {
-        let found = tx.find(key, Need::Prefix(u16::MAX.into())).await?;
-        let row = found.live()?;
-        tx.count_lookup(row.is_some());
-        match row {
-            None => Ok(None),
-            Some(row) if row.kind != ValueType::Stream => Err(ReplyError::WrongType.into()),
-            Some(row) => Ok(Some(Self::decode(tx, key, &row).ok_or_else(|| RowError::of(row.value))?)),
-        }
+        let mut stream = None;
+        let result = tx
+            .with_row(&key, |name, row| {
+                if row.kind != ValueType::Stream {
+                    return Err(ReplyError::WrongType.into());
+                }
+                stream = Self::decode(name, key, &row);
+                if stream.is_some() { Ok(()) } else { Err(RowError::of(row.value).into()) }
+            })
+            .await;
+        tx.count_lookup(stream.is_some() || result.is_err());
+        result.map(|()| stream)
     }
 
-    fn decode(tx: &Tx, key: Key<'k>, row: &Row<'_>) -> Option<Self> {
+    fn decode(name: &RowKey, key: Key<'k>, row: &Row<'_>) -> Option<Self> {
         let [len, bytes] = row.totals()?;
         let mut rest = &row.value[2 * size_of::<u64>()..];
         let [next_number, entries_added] = take_numbers(&mut rest)?;
         let mut id = || take_numbers(&mut rest).map(|[ms, sequence]| Id { ms, sequence });
         let (last_id, first_id, max_deleted_id) = (id()?, id()?, id()?);
         let (expiry_ms, tail) = (row.expiry_ms, Block::decode(rest)?);
-        let empty = Self::empty(key, Rows::new(tx.elements(key, row.generation?), next_number));
+        let empty = Self::empty(key, Rows::new(Elements::of(name, row.generation?), next_number));
         Some(Self { expiry_ms, len, bytes, entries_added, last_id, first_id, max_deleted_id, tail, ..empty })
     }
 
@@ -195,17 +199,16 @@ impl<'k> Stream<'k> {
         self.save_sealed(tx)?;
         self.index.as_mut().map_or(Ok(()), |index| index.save(tx))?;
         let mut value = Vec::with_capacity(128 + 4 * self.tail.ids.len());
+        let generation = Some(self.rows.elements.generation());
+        Row { kind: ValueType::Stream, expiry_ms: self.expiry_ms, generation, value: b"" }
+            .encode_head(&mut value);
         value.extend_from_slice([self.len, self.bytes].map(u64::to_le_bytes).as_flattened());
         put_numbers(&mut value, &[self.rows.next_number.get(), self.entries_added]);
         for id in [self.last_id, self.first_id, self.max_deleted_id] {
             put_numbers(&mut value, &[id.ms, id.sequence]);
         }
         self.tail.encode(&mut value);
-        let generation = Some(self.rows.elements.generation());
-        tx.put(
-            self.key,
-            &Row { kind: ValueType::Stream, expiry_ms: self.expiry_ms, generation, value: &value },
-        )
+        tx.put_cell(self.key, value)
     }
 
     fn save_sealed(&mut self, tx: &mut Tx) -> Done {
