@@ -129,6 +129,8 @@
 //! | `overwritten-between-slices` | a large write replaces versions before it is published |
 //! | `cut-overwritten` | a write replaces a version of a snapshot |
 //! | `earlier-term-overwritten` | a new leader replaces a version of a snapshot that its predecessor has cut |
+//! | `steps-look-like-outage` | a write times out while a command on its key runs in steps |
+//! | `undo-missing` | a command that fails inside MULTI keeps its writes |
 //! | `large-reads-not-queued` | the 17th read that waits for memory is refused |
 //! | `backlog-uses-up-timeout` | a request that has waited for a busy leader has no time left for a failover |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |

@@ -124,7 +124,7 @@ impl Machine {
         to: ReplyTo,
         out: &mut dyn Replies,
     ) {
-        debug_assert!(at >= self.history_start() || planted::is("overwritten-between-slices"));
+        debug_assert!(at >= self.history_start());
         let Some(pending) = self.apply.read_dyn(prepared, at, time_ms, to, out) else { return };
         self.await_disk(pending, to, failure);
     }

@@ -126,6 +126,8 @@ fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> Patient {
     let node = |node: usize| NodeOptions {
         cores: rng.u16(1..=cores_max),
         key_ring: crate::key_ring(seed, node as u64),
+        // Results must not depend on what a replica has in memory.
+        cache_bytes: [0, 64 << 10, options.cache_bytes][(seed as usize + node) % 3],
         ..options.clone()
     };
     Patient::new(Cluster::start((0..nodes).map(node).collect()), MEMBERS_MAX, cores_max, seed)

@@ -109,6 +109,20 @@ fn reads_see_the_old_values_meanwhile_until_a_key_expires() {
     assert_eq!(scene.ask(2, "TYPE @2"), "+zset");
 }
 
+#[test]
+fn a_write_waits_beyond_its_timeout_and_holds_back_no_later_read() {
+    let (mut scene, _) = scene();
+    assert_eq!(scene.ask(2, "CONFIG SET request-timeout 1000"), "+OK");
+    scene.cluster.node(0).unwrap().machines().for_each(|core| core.use_small_steps());
+    let copier = start_slowly(&mut scene, "COPY @1 @2 REPLACE");
+    let writer = scene.send(2, "ZADD @1 1 new");
+    scene.pass(6_000);
+    assert_eq!(scene.ask(2, "ZCARD @1"), ":3000");
+    assert_eq!(scene.cluster.take_received(copier), Some(Vec::new()));
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 0));
+    assert_eq!([copier, writer].map(|client| scene.replies(client).unwrap()), [":1", ":1"]);
+}
+
 /// A MULTI block computes its result in memory.
 #[test]
 fn commands_store_the_same_result_in_steps_as_in_memory() {
@@ -206,6 +220,7 @@ fn bugs_with_large_copies_are_caught() {
     for (bug, test) in [
         ("spilled-rows-collected", "each_command_copies_every_row_within_a_group_and_across_groups"),
         ("read-passes-after-deadline", "reads_see_the_old_values_meanwhile_until_a_key_expires"),
+        ("steps-look-like-outage", "a_write_waits_beyond_its_timeout_and_holds_back_no_later_read"),
         ("copying-block-batched", "a_block_that_copies_keeps_its_write_limit_in_a_long_pipeline"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::large_copies::{test}")]);

@@ -103,6 +103,16 @@ fn reads_after_a_failover_wait_while_clients_take_replies_slowly() {
 }
 
 #[test]
+fn reads_wait_longer_behind_longer_replies() {
+    let mut scene = Scene::new();
+    let clients = Vec::from_iter((0..20).map(|_| scene.start("MGET $k $k $k %k %k %k")));
+    scene.pause(&clients, 7_000);
+    for client in clients {
+        assert!(replies(&mut scene.cluster, client, 1) == [Value::Array(vec![value(); 6])]);
+    }
+}
+
+#[test]
 fn a_repeated_read_keeps_its_place_among_writes() {
     let mut scene = Scene::new();
     let client = scene.start("PING");
@@ -185,6 +195,7 @@ fn bugs_with_large_reads_are_caught() {
         ("large-read-refused", "a_repeated_read_keeps_its_place_among_writes"),
         ("large-read-refused", "long_scans_that_a_failover_starts_together_all_succeed"),
         ("slow-readers-look-stopped", "reads_after_a_failover_wait_while_clients_take_replies_slowly"),
+        ("slow-readers-look-stopped", "reads_wait_longer_behind_longer_replies"),
         ("pages-unpaced", "long_scans_that_a_failover_starts_together_all_succeed"),
         ("short-reads-wait-for-room", "a_short_read_of_two_groups_does_not_wait_for_room"),
         ("stuck-reads-block-others", "stuck_reads_do_not_hold_back_a_reader_of_long_values"),

@@ -3,39 +3,19 @@
 use super::transactions::Scene;
 use super::*;
 
-const FIELDS: usize = 8_000;
-
 /// A member of a cluster would hold back the writes that follow a read.
 fn scene() -> Scene {
     let mut options = NodeOptions::small(1, 1, seed(430));
     (options.shard, options.rows) = Default::default();
-    options.world.receive_bytes_max = 1 << 30;
     let mut scene = Scene::of(Cluster::standalone(options), Default::default());
     scene.wait(1_000);
     scene
-}
-
-fn set_all(value: &str) -> String {
-    format!("HSET h{}", String::from_iter((0..FIELDS).map(|field| format!(" {field} {value}"))))
 }
 
 #[test]
 fn a_pipelined_read_sees_the_version_between_two_writes() {
     let mut scene = scene();
     assert_eq!(scene.ask(0, "SET k 1, GET k, INCR k, GET k, INCR k, GET k, INCR k"), "+OK 1 :2 2 :3 3 :4");
-}
-
-#[test]
-fn reads_beside_a_large_write_see_all_of_it_or_nothing() {
-    let mut scene = scene();
-    scene.ask(0, &set_all("old"));
-    scene.send(0, &set_all("new"));
-    loop {
-        let values = scene.ask(0, "HMGET h 1 2 3 4 5 6 7 8");
-        if values != format!("*8{}", " old".repeat(8)) {
-            return assert_eq!(values, format!("*8{}", " new".repeat(8)));
-        }
-    }
 }
 
 #[test]
@@ -49,7 +29,6 @@ fn overwriting_under_a_reader_is_caught() {
         ),
         ("cut-overwritten", snapshot),
         ("earlier-term-overwritten", snapshot),
-        ("overwritten-between-slices", "overwriting::reads_beside_a_large_write_see_all_of_it_or_nothing"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::{test}")]);
     }

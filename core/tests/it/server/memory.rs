@@ -262,3 +262,28 @@ fn a_long_pipeline_is_received_before_its_replies_are_read() {
     client.read_exact(&mut replies).expect("it answers");
     assert!(replies == reply.repeat(REQUESTS).as_bytes());
 }
+
+/// O1: each element row repeats its long key, so each command exceeds the write limit.
+#[test]
+fn commands_on_a_large_collection_stay_within_the_bound() {
+    let scratch = Scratch::new("memory-steps");
+    let Some(cpus) = super::cpus(1) else { return };
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &format!("{GROUPS_MEMORY_MIB}MiB")]);
+    let (mut client, [a, b]) =
+        (server.connect(), ["a", "b"].map(|key| format!("{{t}}{}", key.repeat(3_000))));
+    let mut ask = |line: &str| client.ask(&Vec::from_iter(line.split(' ')));
+    for part in 0..100 {
+        ask(&format!(
+            "ZADD {{t}}{}",
+            String::from_iter((0..1_000).map(|member| format!(" {part} {part}:{member}")))
+        ));
+    }
+    for (line, reply) in [
+        (format!("ZUNIONSTORE {a} 1 {{t}}"), "100000"),
+        (format!("RENAME {a} {b}"), "OK"),
+        (format!("ZREMRANGEBYSCORE {b} 0 59"), "60000"),
+    ] {
+        assert_eq!(ask(&line), reply);
+        check_peak_of(&server, GROUPS_MEMORY_MIB, &line[..6]);
+    }
+}

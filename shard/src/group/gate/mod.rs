@@ -45,6 +45,8 @@ const CLAIM_BYTES: usize = 128;
 const LEADER: CoreId = CoreId(u16::MAX);
 /// At most this many of those wait.
 const OWN_BATCHES_MAX: usize = 2;
+/// A lock waits this long for a command that runs in steps, as a write would behind a long logged command.
+const STEPS_WAIT_MS: u64 = 60_000;
 
 /// The claims on the keys of a group, in the order of their arrival.
 #[derive(Default)]
@@ -87,6 +89,8 @@ struct Claim {
     is_patient: bool,
     /// Reads with an earlier expiry time pass it while it is granted. It is 0 unless its owner runs in steps.
     admits_reads_until_ms: u64,
+    /// Whether it is a lock that has waited for such an owner.
+    follows_steps: bool,
 }
 
 enum Stage {
@@ -122,6 +126,7 @@ impl Claim {
             heir: None,
             is_patient: false,
             admits_reads_until_ms: 0,
+            follows_steps: false,
         }
     }
 
@@ -135,7 +140,11 @@ impl Claim {
     /// Whether a read that is served at once, with this expiry time, takes effect before its owner.
     fn admits_read(&self, time_ms: u64) -> bool {
         let time_ms = if planted::is("read-passes-after-deadline") { 0 } else { time_ms };
-        matches!(self.stage, Stage::Granted { .. }) && time_ms < self.admits_reads_until_ms
+        match self.stage {
+            Stage::Granted { .. } => time_ms < self.admits_reads_until_ms,
+            Stage::Requested(_) => self.follows_steps,
+            _ => false,
+        }
     }
 
     fn is_held_from(&self, core: CoreId) -> bool {
@@ -155,6 +164,9 @@ impl Claim {
         match self.stage {
             Stage::Held { since, .. } => {
                 Some(backlog.start_of_limit(since).plus_millis(wait_ms_max.max(held_ms_max)))
+            }
+            Stage::Requested(Request { since, .. }) if self.follows_steps => {
+                Some(since.plus_millis(STEPS_WAIT_MS))
             }
             Stage::Requested(Request { since, .. }) => {
                 Some(backlog.start_of_limit(since).plus_millis(wait_ms_max))
@@ -413,6 +425,10 @@ impl Group {
             Stage::Held { .. } | Stage::Requested(_) => None,
         };
         let Some(stays) = stays else {
+            // A lock on all keys would stop the whole group meanwhile.
+            claim.follows_steps |= !matches!(claim.keys, KeySet::All)
+                && earlier.iter().any(|other| other.admits_reads_until_ms > 0 && other.conflicts(claim))
+                && !planted::is("steps-look-like-outage");
             let is_overdue = claim
                 .deadline(&self.backlog, moment.wait_ms_max, self.gate.held_ms_max)
                 .is_some_and(|at| at <= moment.mono);

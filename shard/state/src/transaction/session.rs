@@ -237,7 +237,7 @@ impl Session {
                 return self.run(keyspace, operation).await;
             }
             // A command that reads much and writes little leaves its batch too.
-            let work_bytes = self.remote().link.step_bytes(8 * SESSION_BYTES_MAX);
+            let work_bytes = self.remote().link.step_bytes(SESSION_BYTES_MAX);
             let limit = std::mem::replace(&mut self.tx.limits_mut().command_work_bytes_max, work_bytes);
             let result = self.run(keyspace, operation).await;
             self.tx.limits_mut().command_work_bytes_max = limit;

@@ -17,6 +17,8 @@ use pinion_wal::{Mono, planted};
 use super::ReplyRouter;
 
 const PAUSE_MS_MAX: u64 = 5_000;
+/// The host reports a send only when it is complete. So reads also wait while a client could take the last reply at this rate.
+const SLOW_READER_BYTES_PER_MS: usize = 512;
 
 /// The state of one core.
 #[derive(Default)]
@@ -29,6 +31,8 @@ pub(super) struct Overflow {
     lowest_bytes: usize,
     /// When it rose from zero, or fell below that.
     shrunk_at: Mono,
+    /// The size of the last reply that overflowed.
+    reply_bytes: usize,
     /// Whether the reply that is being delivered is that of a job.
     is_for_job: bool,
     /// The number of the congestion that the core has seen last, and when it stops waiting for its end.
@@ -81,14 +85,16 @@ impl ReplyRouter {
     }
 
     fn add_overflow(&mut self, bytes: usize) {
-        self.overflow.is_in_use = true;
+        (self.overflow.is_in_use, self.overflow.reply_bytes) = (true, bytes);
         self.count_overflow(self.overflow.counted_bytes + bytes);
     }
 
     /// Whether jobs that read long values should wait until clients have taken replies.
     pub(crate) fn must_reads_wait(&self) -> bool {
-        let Overflow { counted_bytes, shrunk_at, now, .. } = self.overflow;
-        counted_bytes > 0 && now < shrunk_at.plus_millis(PAUSE_MS_MAX)
+        let Overflow { counted_bytes, shrunk_at, reply_bytes, now, .. } = self.overflow;
+        let reply_bytes = if planted::is("slow-readers-look-stopped") { 0 } else { reply_bytes };
+        counted_bytes > 0
+            && now < shrunk_at.plus_millis(PAUSE_MS_MAX + (reply_bytes / SLOW_READER_BYTES_PER_MS) as u64)
     }
 
     pub(crate) fn reply_to_job(&mut self, to: ReplyTo, reply: Reply<'_>) {

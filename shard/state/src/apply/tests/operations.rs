@@ -399,3 +399,26 @@ fn a_waiting_hash_read_survives_compaction_of_its_versions() {
         OwnedReply::Bulk(b"v".to_vec())
     );
 }
+
+#[test]
+fn reads_between_the_slices_of_a_write_find_the_old_versions() {
+    let (mut replica, key, mut packed) = (Replica::open(4), Key::new(b"h"), Vec::new());
+    replica.apply.allow_overwriting(true);
+    let write = hset(b"h", 0..10_000);
+    replica.operate(100, 0, &write);
+    replica.apply.submit(replica.operation_entry(200, 0, &write)).unwrap();
+    let read =
+        crate::operation::hash::HMGet { key, fields: Sequence::pack([&b"f1"[..], b"f2"], &mut packed) };
+    while !replica.apply.is_idle() {
+        replica.run_once().unwrap();
+        replica.step_disk();
+        assert_eq!(bulks(&replica.query(&read)), [b"v"; 2]);
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn overwriting_between_slices_is_caught() {
+    let test = "apply::tests::operations::reads_between_the_slices_of_a_write_find_the_old_versions";
+    pinion_wal::planted::assert_caught("overwritten-between-slices", &[test]);
+}

@@ -166,7 +166,7 @@ impl Overlay {
 
     /// Undoes every change since the savepoint.
     pub(super) fn roll_back(&mut self) {
-        if let Some(savepoint) = self.savepoint.take() {
+        if let Some(savepoint) = self.savepoint.take().filter(|_| !crate::planted::is("undo-missing")) {
             self.restore(savepoint);
         }
     }
@@ -267,6 +267,13 @@ mod tests {
                 "seed {seed}"
             );
         }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    fn a_missing_undo_is_caught() {
+        let test = "command::tx::overlay::tests::rollbacks_restore_the_rows_at_the_start_of_a_command_or_job";
+        pinion_wal::planted::assert_caught("undo-missing", &[test]);
     }
 
     fn change(rng: &mut fastrand::Rng, overlay: &mut Overlay, model: &mut BTreeMap<Vec<u8>, Write>) {

@@ -20,8 +20,8 @@ use crate::operation::transaction::{AdmitReads, Spill};
 
 /// The bytes of one step.
 const STEP_BYTES: usize = 512 << 10;
-/// A step also ends after this much work.
-const STEP_WORK_BYTES: usize = 16 << 20;
+/// The first step, for which reads wait, and each later one also end after this much work.
+const STEP_WORK_BYTES: [usize; 2] = [256 << 10, 16 << 20];
 /// A step is sent again for this many milliseconds while its leader is overloaded.
 const PATIENCE_MS: u64 = 60_000;
 
@@ -37,7 +37,8 @@ impl Tx {
         let Source::Remote(remote) = &self.source else { return false };
         let work_bytes = self.processed_bytes + self.rows * self.limits.row_work_bytes;
         self.may_spill()
-            && (self.written_bytes >= STEP_BYTES || work_bytes >= remote.link.step_bytes(STEP_WORK_BYTES))
+            && (self.written_bytes >= STEP_BYTES
+                || work_bytes >= remote.link.step_bytes(STEP_WORK_BYTES[usize::from(self.has_spilled())]))
     }
 
     /// Spills if a step is complete.
@@ -46,7 +47,7 @@ impl Tx {
     }
 
     /// Lets reads see the old values meanwhile. The command must have read all keys that decide its result.
-    async fn admit_reads(&mut self) -> Done {
+    pub async fn admit_reads(&mut self) -> Done {
         let Remote { link, id, locked, first_deadline_ms, has_spilled, .. } = &*self.remote_mut();
         has_spilled.iter().for_each(|flag| flag.set(true));
         let message = AdmitReads { id, until_ms: *first_deadline_ms };

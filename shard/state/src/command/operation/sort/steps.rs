@@ -15,6 +15,11 @@ fn name(Weighted { number, element, .. }: &Weighted, index: u64) -> Vec<u8> {
     name
 }
 
+fn element_of(name: &[u8]) -> Vec<u8> {
+    let escaped = &name[size_of::<u64>()..name.len() - 2 - size_of::<u64>()];
+    (0..escaped.len()).filter(|&at| at == 0 || escaped[at - 1] != 0).map(|at| escaped[at]).collect()
+}
+
 async fn push(tx: &mut Tx, list: &mut List<'_>, gets: Sequence<'_, Pattern<'_>>, element: &[u8]) -> Done {
     for pattern in outputs(gets) {
         let value = pattern.look_up(tx, element).await?.unwrap_or_default();
@@ -34,7 +39,7 @@ pub(super) async fn build<'k>(
         let Some(element) = elements.next(tx).await? else { break };
         if order.sorts {
             let weighted = Weighted::new(tx, &order, element).await?;
-            sorter.push(tx, name(&weighted, index), weighted.element).await?;
+            sorter.push(tx, name(&weighted, index), Vec::new()).await?;
         } else {
             push(tx, &mut list, gets, &element).await?;
         }
@@ -42,7 +47,7 @@ pub(super) async fn build<'k>(
     let mut sorted = sorter.finish(tx, order.is_descending)?;
     for index in 0..window.end {
         match sorted.next(tx).await? {
-            Some((_, element)) if index >= window.start => push(tx, &mut list, gets, &element).await?,
+            Some((name, _)) if index >= window.start => push(tx, &mut list, gets, &element_of(&name)).await?,
             Some(_) => tx.spill_if_due().await?,
             None => break,
         }

@@ -203,6 +203,9 @@ impl<'k> SortedSet<'k> {
     /// Removes the members with these ranks. If few remain, they become a new generation instead.
     pub(super) async fn remove_ranks(&mut self, tx: &mut Tx, ranks: Range<u64>) -> Done {
         let (len, removed) = (self.len(), ranks.end - ranks.start);
+        if tx.may_spill() {
+            Box::pin(tx.admit_reads()).await?;
+        }
         if tx.may_spill() && self.should_copy_rest(removed) {
             let mut old =
                 std::mem::replace(self, Self { head: self.head, body: Body::Inline(Page::default()) });
