@@ -38,7 +38,7 @@ use rustc_hash::FxHashMap;
 const LANE_BATCHES_MAX: usize = 4;
 /// At most this many batches of writes make way for the next one while the log syncs them.
 const CHAINED_BATCHES_MAX: usize = 16;
-/// At most this many jobs that write in steps make way for the next one. Each holds up to about 50 MiB.
+/// At most this many jobs that write in steps make way for the next one. That bounds their memory.
 const STEPWISE_JOBS_MAX: usize = 2;
 /// A further batch of writes starts beside one that has run for this many milliseconds.
 const OVERDUE_MILLIS: u64 = 10;
