@@ -170,5 +170,5 @@ impl Version {
 /// The one table of a run that may hold `key`.
 fn covering(run: &[Rc<Table>], key: &[u8]) -> Option<usize> {
     let index = run.partition_point(|table| table.info.ends_before(key));
-    (*run.get(index)?.info.min <= *key).then_some(index)
+    crate::table::block::compare(&run.get(index)?.info.min, key).is_le().then_some(index)
 }

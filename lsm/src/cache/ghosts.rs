@@ -8,6 +8,8 @@ use crate::slab::prefetch;
 const PLACES_MIN: usize = 64;
 /// A new block that is wanted again makes up for so many that are not: a read of the disk costs about so many times what it takes to cache one.
 const WANTED_TIMES: u32 = 32;
+/// The same for a ghost that returns. Ghosts last 16 times as long as new blocks, so most would have been read again anyway.
+const RETURNED_TIMES: u32 = 4;
 /// From so many unused blocks on, that nothing has made up for, caching new ones is in vain. Twice as many are counted.
 const IN_VAIN: u32 = 256;
 
@@ -71,6 +73,10 @@ impl Waste {
 
     pub fn note_wanted(&self) {
         self.0.update(|unused| unused.saturating_sub(WANTED_TIMES));
+    }
+
+    pub fn note_returned(&self) {
+        self.0.update(|unused| unused.saturating_sub(RETURNED_TIMES));
     }
 
     /// Whether the next one would most likely leave unused too.

@@ -567,7 +567,7 @@ impl Inner {
         });
         let is_back = self.ghosts.take(name);
         if is_back {
-            of_tree.waste.note_wanted();
+            of_tree.waste.note_returned();
             let ghost_bytes = (self.ghosts.places() * bytes) as u64;
             self.spared_by_tib = self.spared_by_tib.wrapping_add((1 << 40) / ghost_bytes);
         }

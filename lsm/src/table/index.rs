@@ -148,6 +148,22 @@ impl Index {
         &self.keys[start..self.stops[block] as usize]
     }
 
+    /// Asks for the ends of some blocks, so that the cache misses of a binary search overlap.
+    fn prefetch_keys(&self, blocks: Range<usize>) {
+        const LINES_MAX: usize = 48;
+        let stops = &self.stops[blocks];
+        stops
+            .iter()
+            .step_by(64 / size_of::<u32>())
+            .take(LINES_MAX)
+            .for_each(|stop| prefetch(std::ptr::from_ref(stop).cast()));
+        if let &[first, .., last] = stops
+            && (last - first) as usize <= LINES_MAX * 64
+        {
+            self.keys[first as usize..last as usize].iter().step_by(64).for_each(|byte| prefetch(byte));
+        }
+    }
+
     /// The blocks that may hold keys from `min` to `max`, both of which lie within the first and the last key of the partition.
     pub fn blocks(&self, min: &[u8], max: &[u8]) -> Range<usize> {
         let last = self.len() - 1;
@@ -169,6 +185,7 @@ impl Index {
             // The samples bound the equal prefixes loosely, but they are in the CPU cache already.
             let lines = self.samples.partition_point(|&prefix| prefix <= wanted) + 1;
             let mut high = (lines * SAMPLE).min(self.len());
+            self.prefetch_keys(low..high);
             while low < high {
                 let middle = low.midpoint(high);
                 if self.key(middle) < key { low = middle + 1 } else { high = middle }

@@ -31,7 +31,7 @@ pub(crate) use check::{Check, Step};
 pub use damage::Damage;
 pub(crate) use damage::Quarantine;
 pub(crate) use partition::{BlockPlace, Meta, Partition};
-pub(crate) use read::{Look, Table};
+pub(crate) use read::{Look, MissingBlock, Table};
 pub(crate) use reading::{Bytes, Reading};
 pub(crate) use scan::TableScan;
 pub(crate) use walk::RunWalk;
@@ -158,7 +158,7 @@ impl TableInfo {
     /// Whether `key` lies behind every key of the table.
     #[inline]
     pub fn ends_before(&self, key: &[u8]) -> bool {
-        match (*self.max).cmp(key) {
+        match block::compare(&self.max, key) {
             Ordering::Less => true,
             Ordering::Equal => self.is_open(),
             Ordering::Greater => false,

@@ -59,8 +59,14 @@ pub(crate) struct TableFile {
 pub(crate) enum Look<R> {
     Found(R),
     Absent,
-    /// The disk is needed.
-    Wait,
+    /// The disk is needed: for this block, if the search has come that far.
+    Wait(Option<MissingBlock>),
+}
+
+/// A block that is not cached, with which a point read goes on.
+pub(crate) struct MissingBlock {
+    meta: Rc<Meta>,
+    number: usize,
 }
 
 impl Table {
@@ -191,7 +197,7 @@ impl Table {
         with: impl FnOnce(Timestamp, Cell<'_>) -> R,
     ) -> Look<R> {
         let Some(meta) = self.held_meta(key).and_then(Held::used) else {
-            return if self.is_between_partitions(key) { Look::Absent } else { Look::Wait };
+            return if self.is_between_partitions(key) { Look::Absent } else { Look::Wait(None) };
         };
         self.file.reads.hit(Cached::Filter);
         if !meta.filter.may_hold(hash) {
@@ -201,10 +207,10 @@ impl Table {
         let Some(first) = meta.index.seek(key) else { return Look::Absent };
         for number in first..meta.index.len() {
             let Some(block) = meta.blocks[number].used() else {
-                // `get` needs both next: 0.25 us of a cold read.
+                // `get_from` needs both next: 0.25 us of a cold read.
                 meta.index.prefetch_handle(number);
-                prefetch(self.partition(&meta).extent.min.as_ptr());
-                return Look::Wait;
+                prefetch(Rc::as_ptr(self.partition(&meta)).cast());
+                return Look::Wait(Some(MissingBlock { meta: meta.clone(), number }));
             };
             self.file.note_hit();
             match block.find(key, hash, at) {
@@ -231,7 +237,7 @@ impl Table {
     ) -> Look<R> {
         let blob = BlobRef::decode(blob);
         let value = self.blob_file(blob).ok().and_then(|file| file.look(blob));
-        value.map_or(Look::Wait, |value| Look::Found(with(at, Cell::Inline(&value))))
+        value.map_or(Look::Wait(None), |value| Look::Found(with(at, Cell::Inline(&value))))
     }
 
     /// The value that a row of this table refers to.
@@ -304,7 +310,19 @@ impl Table {
         if !meta.filter.may_hold(hash) {
             return Ok(None);
         }
-        let Some(first) = meta.index.seek(key) else { return Ok(None) };
+        let Some(number) = meta.index.seek(key) else { return Ok(None) };
+        self.get_from(MissingBlock { meta, number }, key, hash, at, with).await
+    }
+
+    /// Goes on where [`Table::look`] has stopped.
+    pub async fn get_from<R>(
+        &self,
+        MissingBlock { meta, number: first }: MissingBlock,
+        key: &[u8],
+        hash: u64,
+        at: Timestamp,
+        with: impl FnOnce(Timestamp, Cell<'_>) -> R,
+    ) -> Result<Option<R>, ReadError> {
         for number in first..meta.index.len() {
             let block = self.block_for(&meta, number, Some(hash)).await?;
             match block.find(key, hash, at) {
@@ -312,7 +330,7 @@ impl Table {
                     let row = block.found_row(row);
                     return Ok(Some(match row.cell {
                         Stored::Here(cell) => with(row.at, cell),
-                        Stored::Blob(blob) => with(row.at, Cell::Inline(&self.value(blob).await?)),
+                        Stored::Blob(blob) => with(row.at, Cell::Inline(&Box::pin(self.value(blob)).await?)),
                     }));
                 }
                 Found::Nothing => return Ok(None),
@@ -584,6 +602,12 @@ impl Drop for TableFile {
             // When it fails, the next open finds a leftover and removes it.
             drop(self.disk.start(DiskOp::Remove { path: self.path.clone() }));
         }
+    }
+}
+
+impl std::fmt::Debug for MissingBlock {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MissingBlock").field("number", &self.number).finish_non_exhaustive()
     }
 }
 

@@ -21,8 +21,11 @@ use crate::hash::hash_of;
 use crate::ids::Timestamp;
 use crate::metrics::Cached;
 use crate::row_cache::{Row, RowCache, Source};
-use crate::table::Look;
+use crate::table::{Look, MissingBlock, Table};
 use crate::version::Version;
+
+/// The block that a read needs from the disk, if it is known. Newer tables lack the key.
+pub(super) type Miss = Option<(Rc<Table>, MissingBlock)>;
 
 /// A read of tables.
 #[derive(Clone, Copy)]
@@ -39,7 +42,7 @@ impl TreeShared {
         self.engine.cache.rows()
     }
 
-    /// Reads a row of tables from the caches. Returns `None` if that needs the disk. The row cache describes only the
+    /// Reads a row of tables from the caches. Fails if that needs the disk. The row cache describes only the
     /// tables of the moment, so it is used only if those that are asked `are_current`.
     #[inline]
     pub(super) fn look<R>(
@@ -47,9 +50,9 @@ impl TreeShared {
         asked: Asked<'_>,
         are_current: bool,
         mut with: impl FnMut(Timestamp, Cell<'_>) -> R,
-    ) -> Option<Get<R>> {
+    ) -> Result<Get<R>, Miss> {
         if are_current && let Some(found) = self.cached_row(asked, &mut with) {
-            return Some(Get::Found(found));
+            return Ok(Get::Found(found));
         }
         let mut with = |at: Timestamp, cell: Cell<'_>| {
             if are_current {
@@ -59,12 +62,12 @@ impl TreeShared {
         };
         for table in asked.version.candidates(asked.key, asked.at) {
             match table.look(asked.key, asked.hash, asked.at, &mut with) {
-                Look::Found(found) => return Some(Get::Found(found)),
+                Look::Found(found) => return Ok(Get::Found(found)),
                 Look::Absent => {}
-                Look::Wait => return None,
+                Look::Wait(block) => return Err(block.map(|block| (table.clone(), block))),
             }
         }
-        Some(Get::Absent)
+        Ok(Get::Absent)
     }
 
     /// Gives `with` what the tables would answer, if that is cached.

@@ -216,6 +216,11 @@ impl TreeShared {
     pub(super) fn drop_rules(&self) -> DropRules {
         let (owners, pins) = (self.safe_point.get(), self.pins.borrow());
         let mut readers: Vec<Timestamp> = pins.iter().copied().filter(|pin| *pin < owners).collect();
+        for at in self.snapshots.borrow().below(owners) {
+            if let Err(place) = readers.binary_search(&at) {
+                readers.insert(place, at);
+            }
+        }
         let safe_point = readers.first().copied().unwrap_or(owners);
         readers.extend((safe_point < owners).then_some(owners));
         let tombstone_horizon = self.tombstone_horizon.get().min(safe_point);

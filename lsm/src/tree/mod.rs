@@ -16,6 +16,7 @@ mod open;
 mod output;
 mod rekey;
 mod size;
+mod snapshot;
 mod subcompaction;
 mod view;
 mod written;
@@ -38,6 +39,7 @@ use pinion_wal::LogIndex;
 use pinion_wal::collect::CollectTree as _;
 use pinion_wal::disk::DiskError;
 pub use size::Sizes;
+pub use snapshot::Snapshot;
 pub(crate) use subcompaction::Job;
 pub use view::View;
 pub(crate) use written::Files;
@@ -80,6 +82,7 @@ pub(crate) struct TreeShared {
     safe_point: StdCell<Timestamp>,
     /// Timestamps that stay readable below the safe point.
     pins: RefCell<BTreeSet<Timestamp>>,
+    snapshots: RefCell<snapshot::Snapshots>,
     /// Compactions keep tombstones above this timestamp, even below the safe point.
     tombstone_horizon: StdCell<Timestamp>,
     /// How large its flushes are.
@@ -181,20 +184,28 @@ enum Step {
 /// A point read that needs the disk, pinned to the tables that the tree had when it began.
 #[derive(Debug)]
 pub struct Probe {
-    key: Bytes,
+    key: Box<[u8]>,
     hash: u64,
     at: Timestamp,
     version: Rc<Version>,
     /// What hides keys of the version, newest first.
-    excised: Vec<Rc<Excision>>,
+    excised: Box<[Rc<Excision>]>,
+    miss: cached::Miss,
 }
 
 impl Probe {
     /// The read of another key of the same tables at the same timestamp.
     #[must_use]
     pub fn of(&self, key: &[u8], hash: u64) -> Self {
-        let (key, version) = (Bytes::copy_from_slice(key), self.version.clone());
-        Self { key, hash, at: self.at, version, excised: self.excised.clone() }
+        let (key, version) = (key.into(), self.version.clone());
+        Self { key, hash, at: self.at, version, excised: self.excised.clone(), miss: None }
+    }
+
+    /// The key that it reads.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn key(&self) -> &[u8] {
+        &self.key
     }
 }
 
@@ -220,6 +231,7 @@ impl Tree {
             flushed: RefCell::new(opened.state.boundary.clone()),
             safe_point: StdCell::new(Timestamp::ZERO),
             pins: RefCell::default(),
+            snapshots: RefCell::default(),
             tombstone_horizon: StdCell::new(Timestamp::MAX),
             flushed_bytes: StdCell::default(),
             drop_below: RefCell::default(),
@@ -399,7 +411,7 @@ impl Tree {
         let asked = Asked { key, hash, at, version: instead.unwrap_or(&version) };
         self.shared
             .look(asked, instead.is_none(), once)
-            .unwrap_or_else(|| Get::OnDisk(memtables.probe(key, hash, at, &version)))
+            .unwrap_or_else(|miss| Get::OnDisk(memtables.probe(key, hash, at, &version, miss)))
     }
 
     /// The highest value that was passed to [`Tree::set_safe_point`].
@@ -414,17 +426,26 @@ impl Tree {
     /// # Errors
     /// When the disk fails or a block is damaged: this read has no answer.
     pub async fn read(&self, probe: Probe) -> Result<Option<(Timestamp, OwnedCell)>, ReadError> {
-        let Probe { key, hash, at, version, excised } = probe;
+        let Probe { key, hash, at, version, excised, miss } = probe;
         let excision = excised.iter().find(|excision| excision.covers(&key));
         let asked =
             Asked { key: &key, hash, at, version: excision.map_or(&version, |excision| &excision.instead) };
-        for table in asked.version.candidates(&key, at) {
-            if let Some((at, cell)) = table.get(&key, hash, at, |at, cell| (at, cell.to_owned())).await? {
-                self.shared.cache_row(asked, at, cell.borrow(), row_cache::Source::Disk);
-                return Ok(Some((at, cell)));
+        let own = |at, cell: Cell<'_>| (at, cell.to_owned());
+        let (mut tables, mut found) = (asked.version.candidates(&key, at), None);
+        if let Some((first, block)) = miss {
+            found = first.get_from(block, &key, hash, at, own).await?;
+            if found.is_none() {
+                tables.find(|table| Rc::ptr_eq(table, &first));
             }
         }
-        Ok(None)
+        while found.is_none()
+            && let Some(table) = tables.next()
+        {
+            // Boxed, because most reads end above, and hundreds of their futures share the CPU's cache.
+            found = Box::pin(table.get(&key, hash, at, own)).await?;
+        }
+        Ok(found
+            .inspect(|(at, cell)| self.shared.cache_row(asked, *at, cell.borrow(), row_cache::Source::Disk)))
     }
 
     /// Whether another engine of the [`Crew`](crate::Crew) has little work of its own.
@@ -482,6 +503,9 @@ impl Tree {
 
     /// Ends the active memtable, and takes what is `excised` out of it and of everything before it.
     fn seal_without(&self, excised: Option<Rc<Excision>>, boundary: Boundary) {
+        if excised.is_some() {
+            self.detach_snapshots();
+        }
         let active = self.shared.engine.new_memtable();
         let mut memtables = self.shared.memtables.borrow_mut();
         let memtable = std::mem::replace(&mut memtables.active, active);
@@ -494,6 +518,7 @@ impl Tree {
     /// Forgets the rows that were not sealed, and gives their memory back: for a tree whose owner has stopped. They are in its
     /// log, and nothing is sealed any more.
     pub fn forget_active(&self) {
+        self.detach_snapshots();
         let active = self.shared.engine.new_memtable();
         std::mem::replace(&mut self.shared.memtables.borrow_mut().active, active).leave_budget();
     }

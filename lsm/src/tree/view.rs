@@ -5,8 +5,7 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-
+use super::cached::Miss;
 use super::cursor::Source;
 use super::{Asked, Cursor, Get, KeyRange, Memtables, Probe, Tree};
 use crate::cell::Cell;
@@ -16,10 +15,10 @@ use crate::version::Version;
 /// The rows of a tree that are visible at one timestamp. It also sees rows that are put later at
 /// or before that timestamp, until the active memtable is sealed.
 pub struct View {
-    tree: Tree,
-    memtables: Memtables,
-    version: Rc<Version>,
-    at: Timestamp,
+    pub(super) tree: Tree,
+    pub(super) memtables: Memtables,
+    pub(super) version: Rc<Version>,
+    pub(super) at: Timestamp,
 }
 
 impl Tree {
@@ -45,7 +44,8 @@ impl View {
         let (shared, version) = (&self.tree.shared, replacement.unwrap_or(&self.version));
         let are_current = Rc::ptr_eq(version, &shared.version.borrow());
         let found = shared.look(Asked { key, hash, at: self.at, version }, are_current, once);
-        found.unwrap_or_else(|| Get::OnDisk(self.memtables.probe(key, hash, self.at, &self.version)))
+        found
+            .unwrap_or_else(|miss| Get::OnDisk(self.memtables.probe(key, hash, self.at, &self.version, miss)))
     }
 
     /// Like [`Tree::cursor`].
@@ -81,7 +81,9 @@ impl Memtables {
             if let Some(excision) = sealed.excised.as_ref().filter(|excision| excision.covers(key)) {
                 return Err(Some(&excision.instead));
             }
-            if let Some(found) = sealed.memtable.get(key, hash, at, &mut with) {
+            if !pinion_wal::planted::is("unflushed-row-evicted")
+                && let Some(found) = sealed.memtable.get(key, hash, at, &mut with)
+            {
                 return Ok(found);
             }
         }
@@ -89,9 +91,16 @@ impl Memtables {
     }
 
     /// The disk read of a key that these memtables lack.
-    pub(super) fn probe(&self, key: &[u8], hash: u64, at: Timestamp, version: &Rc<Version>) -> Probe {
+    pub(super) fn probe(
+        &self,
+        key: &[u8],
+        hash: u64,
+        at: Timestamp,
+        version: &Rc<Version>,
+        miss: Miss,
+    ) -> Probe {
         let excised = self.sealed.iter().filter_map(|sealed| sealed.excised.clone()).collect();
-        Probe { key: Bytes::copy_from_slice(key), hash, at, version: version.clone(), excised }
+        Probe { key: key.into(), hash, at, version: version.clone(), excised, miss }
     }
 
     /// The inputs of a cursor over these memtables and `version`, newest first.

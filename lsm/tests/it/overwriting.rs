@@ -1,6 +1,6 @@
-//! Overwriting in place spares the versions that views read.
+//! The versions that views and snapshots read are neither overwritten nor compacted.
 
-use pinion_lsm::{Cell, Get, Options, Timestamp, Tree};
+use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree};
 use pinion_wal::disk::sim::{Faults, SimDisk};
 
 use crate::disk::World;
@@ -20,8 +20,29 @@ fn a_version_is_overwritten_only_while_no_view_exists() {
 }
 
 #[test]
+fn compactions_keep_a_version_until_its_snapshot_is_dropped() {
+    let mut world = World::with(SimDisk::new(1, Faults::default()), "", Options::default());
+    let ((tree, _), hash) = (world.open().unwrap(), Tree::hash(b"k"));
+    (1..=3).for_each(|at| tree.put(b"k", hash, Timestamp(at), Cell::Inline(b"v")));
+    let snapshot = tree.snapshot(Timestamp(1));
+    tree.set_safe_point(Timestamp(9));
+    tree.seal(Boundary { index: pinion_wal::LogIndex(1), ..Boundary::default() });
+    world.run();
+    let mut has_first_version = || {
+        tree.compact();
+        world.run();
+        world.get(&tree, b"k", 1).unwrap().is_some()
+    };
+    assert!(has_first_version());
+    drop(snapshot);
+    assert!(!has_first_version());
+}
+
+#[test]
 #[cfg(debug_assertions)]
-fn overwriting_under_a_view_is_caught() {
+fn losing_the_version_of_a_reader_is_caught() {
     let test = "overwriting::a_version_is_overwritten_only_while_no_view_exists";
     pinion_wal::planted::assert_caught("overwritten-under-view", &[test]);
+    let test = "overwriting::compactions_keep_a_version_until_its_snapshot_is_dropped";
+    pinion_wal::planted::assert_caught("snapshot-compacted", &[test]);
 }

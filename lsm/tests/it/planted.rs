@@ -102,6 +102,7 @@ fn stale_cached_rows_are_caught() {
         "row-cached-behind-its-flush",
         "row-of-replaced-tables",
         "old-row-cached",
+        "unflushed-row-evicted",
         "row-outlives-its-excision",
     ] {
         is_caught(

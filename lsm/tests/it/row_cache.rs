@@ -260,7 +260,7 @@ fn blocks_bypass_the_cache_while_none_is_wanted_again() {
         rows.world.engine.cache().metrics().bypassed - before
     };
     let seen = [1, 1, 2, 2].map(&mut bypassed);
-    assert!(matches!(seen, [_, 1_500..2_000, 0..20, 0]), "{seen:?}");
+    assert!(matches!(seen, [_, 1_500..2_000, 0..100, 0]), "{seen:?}");
 }
 
 #[test]
