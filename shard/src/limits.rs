@@ -22,6 +22,8 @@ pub use pinion_state::limits::{
     TIME_AGE_MS_MAX, TRANSACTION_PAUSE_MS, UNAPPLIED_BYTES_MAX, UNEVEN_WINDOWS, UNFENCED_MS_MAX, UNFIT_MS,
     VALUE_BYTES_MAX, VOTER_SETS_MAX, VOTERS_MIN, WAIT_MS_MAX, WATCH_HOLD_MS,
 };
+#[doc(hidden)]
+pub use pinion_state::limits::{REPLY_CHUNK_BYTES, WHOLE_REPLY_BYTES_MAX};
 
 /// In a large cluster, the interval of [`SEEK_TICKS`] doubles until it is this many times as long.
 pub(crate) const SEEK_BACKOFF_MAX: usize = 8;

@@ -129,6 +129,10 @@
 //! | `overwritten-between-slices` | a large write replaces versions before it is published |
 //! | `cut-overwritten` | a write replaces a version of a snapshot |
 //! | `earlier-term-overwritten` | a new leader replaces a version of a snapshot that its predecessor has cut |
+//! | `shared-lock-waits-for-steps` | a transaction that only reads waits for a command in steps |
+//! | `shared-lock-outlives-commit` | such a transaction keeps its locks when that command commits |
+//! | `streamed-reply-holds-memtables` | a slow client keeps flushed memtables in memory |
+//! | `extended-lock-passes` | a script gets an undeclared key of its own core although another claim has it |
 //! | `steps-look-like-outage` | a write times out while a command on its key runs in steps |
 //! | `undo-missing` | a command that fails inside MULTI keeps its writes |
 //! | `large-reads-not-queued` | the 17th read that waits for memory is refused |

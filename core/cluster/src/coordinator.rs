@@ -152,10 +152,32 @@ enum Lane {
     Peeks,
     Reads,
     Writes,
-    /// Jobs that flush, need much memory or take no locks. They run one at a time.
+    /// Jobs that flush or take no locks. They run one at a time.
     Alone,
-    /// Jobs whose last attempt has failed in this group.
-    Retries(GroupId),
+    /// Jobs that need much memory. They run one at a time too, unless they write in steps.
+    Large,
+    /// Jobs whose last attempt has failed in this group. Reads stay apart from writes, which more locks hold back.
+    Retries {
+        group: GroupId,
+        are_reads: bool,
+    },
+}
+
+impl Lane {
+    const fn is_serial(self) -> bool {
+        matches!(self, Self::Alone | Self::Large)
+    }
+
+    /// The lane of a job after a failure in `group`.
+    const fn after_failure(self, group: GroupId) -> Self {
+        if self.is_serial() {
+            return self;
+        }
+        Self::Retries {
+            group,
+            are_reads: matches!(self, Self::Reads | Self::Retries { are_reads: true, .. }),
+        }
+    }
 }
 
 /// A batch that has not ended.
@@ -256,6 +278,7 @@ impl Coordinator {
     pub fn submit(&mut self, mut job: Job, conn: ConnId, to: ReplyTo) {
         let is_alone = job.declared.flushes() || job.program.run_without_locks(&self.link).is_some();
         let lane = match (is_alone, job.is_shared) {
+            (true, _) if planted::is("steps-share-a-lane") => Lane::Large,
             (true, _) => Lane::Alone,
             (false, true) if job.program.peekable().is_some() => Lane::Peeks,
             (false, true) => Lane::Reads,
@@ -304,7 +327,7 @@ impl Coordinator {
     /// Starts batches for the jobs that may run. `is_short_of_memory` holds back the reads whose replies were dropped.
     pub fn start_batches(&mut self, rules: Rules, is_short_of_memory: bool) {
         let now = self.link.now();
-        for (lane, limit) in [(Lane::Writes, CHAINED_BATCHES_MAX), (Lane::Alone, STEPWISE_JOBS_MAX)] {
+        for (lane, limit) in [(Lane::Writes, CHAINED_BATCHES_MAX), (Lane::Large, STEPWISE_JOBS_MAX)] {
             let room =
                 limit - self.running.iter().filter(|batch| batch.lane == lane && batch.has_made_way).count();
             let makes_way = |batch: &&mut Running| batch.occupies(lane) && batch.is_appended.get();
@@ -334,7 +357,7 @@ impl Coordinator {
                 continue;
             }
             let known = batches.iter().position(|(other, _)| *other == lane).unwrap_or_else(|| {
-                batches.push((lane, Batch::new(lane == Lane::Alone, rules.notifies)));
+                batches.push((lane, Batch::new(lane.is_serial(), rules.notifies)));
                 batches.len() - 1
             });
             if batches[known].1.is_full() {
@@ -436,7 +459,7 @@ fn opens_at(running: &[Running], lane: Lane) -> Option<Mono> {
     let starts = || running.iter().filter(|batch| batch.occupies(lane)).map(|batch| batch.begun);
     match (lane, starts().max()) {
         (_, None) => Some(Mono(0)),
-        _ if lane == Lane::Alone || starts().count() >= LANE_BATCHES_MAX => None,
+        _ if lane.is_serial() || starts().count() >= LANE_BATCHES_MAX => None,
         // Reads do not conflict with each other.
         (Lane::Peeks | Lane::Reads, _) => Some(Mono(0)),
         (_, Some(newest)) => Some(newest.plus_millis(OVERDUE_MILLIS)),
@@ -468,7 +491,7 @@ impl Queued {
             Abort::Refused(error) => return Some(Err(error)),
             Abort::Unknown => return Some(Err(ReplyError::Unknown)),
             Abort::Conflict(_) => self.conflicts += 1,
-            Abort::NeedsRoom => self.lane = Lane::Alone,
+            Abort::NeedsRoom => self.lane = Lane::Large,
             Abort::Flushes => {
                 declared.add_flush(link.groups().iter().copied());
                 self.lane = Lane::Alone;
@@ -476,7 +499,7 @@ impl Queued {
             Abort::Unavailable(group, ReplyError::LOCKED) => {
                 self.yields += 1;
                 if self.yields >= YIELDS_MAX || declared.has_any(contested) {
-                    self.lane = Lane::Retries(group);
+                    self.lane = self.lane.after_failure(group);
                 }
             }
             // Another job of the batch has brought that group in.
@@ -485,10 +508,9 @@ impl Queued {
                 let is_transient =
                     matches!(error, ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::Moved { .. });
                 // The damaged row may belong to another job.
-                if matches!(error, ReplyError::Corrupt | ReplyError::TablesDamaged)
-                    && self.lane != Lane::Alone
+                if matches!(error, ReplyError::Corrupt | ReplyError::TablesDamaged) && !self.lane.is_serial()
                 {
-                    self.lane = Lane::Alone;
+                    self.lane = Lane::Large;
                     return None;
                 }
                 if !is_transient || self.until.is_none_or(|until| until <= now) {
@@ -498,9 +520,7 @@ impl Queued {
                     self.lease_ms = (2 * self.lease_ms).min(LOCK_LEASE_MS_MAX);
                 }
                 self.not_before = now.plus_millis(TRANSACTION_PAUSE_MS);
-                if self.lane != Lane::Alone {
-                    self.lane = Lane::Retries(group);
-                }
+                self.lane = self.lane.after_failure(group);
             }
         }
         None

@@ -42,7 +42,9 @@ use pinion_host::observe::metrics::Counters;
 use pinion_host::observe::stages::Stage;
 use pinion_host::{ConnId, Outbox};
 use pinion_shard::operation::Operation;
-use pinion_shard::{Command, CoreId, Freshness, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_shard::{
+    Command, CoreId, Freshness, GroupId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo,
+};
 use pinion_wal::planted;
 pub use responder::Responder;
 
@@ -253,6 +255,22 @@ impl Exchange {
         if let Some(retries) = flights.retries_mut() {
             retries.keep_read(joined, target, read, After::Nothing, recipient, None);
         }
+    }
+
+    /// Queues a read for the replica of a group on the node of `link`, or else on this node. It is not retried.
+    pub fn read_over_link<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        (link, group): (Option<usize>, GroupId),
+        read: &Read<'_>,
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) {
+        let destination = link.map_or_else(
+            || cluster.routes.of_group(group).core.0.into(),
+            |link| usize::from(self.cores) + link,
+        );
+        self.departures[destination].push_read((group, 0), read, After::Nothing, recipient, flights);
     }
 
     /// The index in `departures` of the core or node that leads a group.

@@ -51,6 +51,7 @@ mod snapshots;
 mod spread;
 mod staged;
 mod stages;
+mod streamed_replies;
 mod topology;
 mod transactions;
 

@@ -122,6 +122,7 @@ pub fn configure_groups(owner: &mut impl Owner, live: &Live, settings: &Settings
     // A member of a cluster sends a refused request again instead.
     owner.set_lock_wait_ms_max(if settings.neighbours.is_none() { live.request_timeout_ms } else { 0 });
     owner.discard_history();
+    owner.stream_replies();
     owner.set_leading(live.is_drained, live.spreads_leaderships);
     owner.set_disk_bytes_per_second(live.disk_bytes_per_second);
     owner.set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(settings.cores.into()));

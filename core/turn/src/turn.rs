@@ -47,6 +47,7 @@ mod retry;
 mod script;
 mod shipping;
 mod shutdown;
+mod streamed;
 mod transaction;
 
 use std::rc::Rc;
@@ -400,6 +401,9 @@ impl<O: Owner> Core<O> {
     /// Phases 3 and 4.
     fn depart(&mut self, outbox: &mut Outbox) {
         self.run_coordinator();
+        if self.connections.router.has_streamed() {
+            self.request_chunks();
+        }
         let parsed = self.clock.counter();
         self.bus().follow_listeners();
         self.connections.mark_own_flight_parsed(parsed);
@@ -495,6 +499,9 @@ impl<O: Owner> Core<O> {
     fn set_deadline(&self, ready: bool, outbox: &mut Outbox) {
         if ready {
             outbox.run_again();
+        }
+        if self.connections.router.has_streamed() {
+            outbox.wake_at(self.connections.router.next_chunk_request());
         }
         let deadlines = [
             self.owner.next_deadline(),

@@ -9,6 +9,7 @@ use pinion_wal::task::{Class, Spawner};
 
 use crate::apply::Apply;
 use crate::consensus::storage::LogPoint;
+use crate::operation::transaction::NextChunk;
 use crate::{
     OwnedReply, PendingRead, Prepared, ReadFailure, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted,
 };
@@ -79,6 +80,7 @@ impl Machine {
     /// Forgets the rows in memory of a group that has no use for them any more. Reads that are under way are refused with `error`.
     pub fn forget_rows(&mut self, error: ReplyError) {
         self.refuse_reads(error);
+        self.apply.end_streamed_replies();
         self.apply.tree().forget_active();
         if !planted::is("flushes-outlast-a-snapshot") {
             self.apply.forget_flushes();
@@ -127,6 +129,14 @@ impl Machine {
         debug_assert!(at >= self.history_start());
         let Some(pending) = self.apply.read_dyn(prepared, at, time_ms, to, out) else { return };
         self.await_disk(pending, to, failure);
+    }
+
+    /// Answers the request for a chunk of a streamed reply.
+    pub fn read_chunk(&self, message: NextChunk<'_>, to: ReplyTo, out: &mut dyn Replies) {
+        match self.apply.next_chunk(message) {
+            Some(pending) => self.await_disk(pending, to, ReplyError::Corrupt),
+            None => out.reply(to, Reply::Nil),
+        }
     }
 
     #[inline(never)]

@@ -56,6 +56,8 @@ pub(super) struct Env {
     pub options: Options,
     /// See [`Groups::discard_history`](super::Groups::discard_history).
     pub discards_history: bool,
+    /// See [`Groups::stream_replies_above`](super::Groups::stream_replies_above).
+    pub whole_reply_bytes_max: Option<usize>,
     pub disk: Disk,
     pub wal: Wal,
     pub flights: VecDeque<Flight>,

@@ -54,6 +54,12 @@ impl Groups {
         self.members[at].group.lend_rows(id, self.env.now.mono)
     }
 
+    /// See [`LocalGroups::extend_lock`](crate::transaction::LocalGroups::extend_lock).
+    pub fn extend_lock(&mut self, group: GroupId, id: &TransactionId, position: u64) -> Option<u64> {
+        let at = self.position_of(group).filter(|_| self.stopped.is_none())?;
+        self.members[at].group.extend_lock(id, position, &self.env.moment(None), self.env.time_ms)
+    }
+
     /// See [`LocalGroups::note_appended`](crate::transaction::LocalGroups::note_appended).
     pub fn note_appended(&mut self, group: GroupId, id: &TransactionId, rows: AppendedRows) {
         if let Some(at) = self.position_of(group) {

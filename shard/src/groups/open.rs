@@ -182,6 +182,7 @@ impl Groups {
         held.map_err(|(group, error)| OpenError::Rows { group, error })?;
         let env = Env {
             discards_history: false,
+            whole_reply_bytes_max: None,
             core,
             layout: Arc::new(layout),
             options,

@@ -17,6 +17,12 @@ impl Groups {
         self.env.discards_history = true;
     }
 
+    /// Lets replicas stream the replies above this size. All origins must be able to fetch their chunks.
+    #[doc(hidden)]
+    pub const fn stream_replies_above(&mut self, bytes: usize) {
+        self.env.whole_reply_bytes_max = Some(bytes);
+    }
+
     /// Takes what Raft has ready: logs the entries, applies what is committed.
     pub(super) fn apply(&mut self, at: usize, out: &mut dyn Replies) {
         loop {
@@ -27,6 +33,7 @@ impl Groups {
             let group = &mut self.members[at].group;
             group.notice_leadership(out);
             let before = group.machine.applied().index;
+            group.machine.apply.stream_replies_above(self.env.whole_reply_bytes_max);
             let more = match group.run_apply(self.env.discards_history, out) {
                 Ok(more) => more,
                 Err(halt) => return self.repair_or_halt(at, &halt, out),

@@ -167,6 +167,12 @@ pub const APPLY_CELL_BYTES_KEPT: usize = 256 << 10;
 
 /// Bytes of the values that one read of several keys answers: as many as one batch can write.
 pub const READ_BYTES_MAX: usize = BATCH_BYTES_MAX;
+/// A server streams a longer reply, if its command allows that.
+#[doc(hidden)]
+pub const WHOLE_REPLY_BYTES_MAX: usize = 4 << 20;
+/// A chunk of such a reply ends with the element that reaches this size.
+#[doc(hidden)]
+pub const REPLY_CHUNK_BYTES: usize = 256 << 10;
 /// Rows that such a read asks the disk for at the same time.
 pub const READ_ROWS_IN_FLIGHT: usize = 16;
 /// Bytes of a string that LCS compares.

@@ -140,6 +140,10 @@ pub trait Owner {
     #[doc(hidden)]
     fn discard_history(&mut self) {}
 
+    /// Tells the groups that every origin can fetch streamed replies.
+    #[doc(hidden)]
+    fn stream_replies(&mut self) {}
+
     /// How long a group has no slots before it is retired.
     #[doc(hidden)]
     fn linger_ms(&self) -> u64 {
@@ -446,6 +450,10 @@ impl Owner for Groups {
 
     fn discard_history(&mut self) {
         Self::discard_history(self);
+    }
+
+    fn stream_replies(&mut self) {
+        self.stream_replies_above(pinion_shard::limits::WHOLE_REPLY_BYTES_MAX);
     }
 
     fn set_lock_wait_ms_max(&mut self, millis: u64) {

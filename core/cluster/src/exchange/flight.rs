@@ -190,6 +190,13 @@ impl<W: Recipient> Flights<W> {
         self.slots[flight as usize].asked = Some(place);
     }
 
+    /// The link over which a flight has left, if it went to another node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn link_of(&self, flight: u32) -> Option<usize> {
+        self.slots[flight as usize].asked
+    }
+
     /// Whether reply `index` is to come from the node in `place`.
     #[must_use]
     pub fn is_owed_by(&self, place: usize, flight: u32, index: u32) -> bool {

@@ -11,7 +11,7 @@ use pinion_command::budget::ledger::OVERDRAFT_BYTES_MAX;
 use pinion_host::{Event, Inbox, Outbox};
 use pinion_shard::peer::Frame;
 use pinion_shard::{
-    Batch, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, Origin, Reply, ReplyError, ReplyTo, Term,
+    Batch, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, Origin, Read, Reply, ReplyError, ReplyTo, Term,
 };
 use pinion_wal::Mono;
 
@@ -277,9 +277,14 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             else {
                 return Err(Nonsense);
             };
+            // The replica that has a streamed reply need not lead.
+            let is_for_chunk = matches!(item, Item::Read { read: Read::Operation { operation }, .. } if operation.as_next_chunk().is_some());
             // The sender's catalog may be older or newer. It then names a term, which is refused.
             let is_known = self.cluster.routes.find(group).is_some();
-            if !is_known && (group < FIRST_DATA_GROUP || !(refused.contains(&group) || item.is_recall())) {
+            if !is_known
+                && (group < FIRST_DATA_GROUP
+                    || !(refused.contains(&group) || item.is_recall() || is_for_chunk))
+            {
                 return Err(Nonsense);
             }
             let route = self.cluster.routes.of_group(group);
@@ -290,7 +295,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             });
             let out = &mut by_core[at].1;
             match item {
-                Item::Read { flight, index, .. } if refused.contains(&group) => {
+                Item::Read { flight, index, .. } if refused.contains(&group) && !is_for_chunk => {
                     let to = ReplyTo { core: guest, slot: flight, index };
                     self.collector.reply(to, Reply::Error(ReplyError::TryAgain));
                 }

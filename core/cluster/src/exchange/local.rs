@@ -35,6 +35,10 @@ impl<C: Collector> LocalGroups for Local<'_, C> {
         self.groups.lend_rows(group, fetch)
     }
 
+    fn extend_lock(&mut self, group: GroupId, id: &TransactionId, position: u64) -> Option<u64> {
+        self.groups.extend_lock(group, id, position)
+    }
+
     fn note_appended(&mut self, group: GroupId, id: &TransactionId, rows: AppendedRows) {
         self.groups.note_appended(group, id, rows);
     }

@@ -127,6 +127,7 @@ fn chains_stay_serializable_through_crashes() {
 #[test]
 fn planted_bugs_of_chains_are_caught() {
     for (bug, test) in [
+        ("extended-lock-passes", "an_undeclared_key_waits_for_the_predecessor"),
         ("later-lock-passes", "an_undeclared_key_waits_for_the_predecessor"),
         ("second-lock-passes", "an_undeclared_key_waits_for_the_predecessor"),
         ("unlocked-rows-inherited", "an_undeclared_key_shows_a_write_after_the_predecessor"),

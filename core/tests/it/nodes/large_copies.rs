@@ -88,11 +88,12 @@ fn a_rename_has_no_effect_when_its_coordinator_crashes() {
 }
 
 #[test]
-fn a_long_pipeline_of_renames_in_one_group_needs_few_syncs() {
+fn a_long_pipeline_of_renames_or_removals_in_one_group_needs_few_syncs() {
     let mut scene = Scene::new(425);
     (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 10));
     let (begun, pairs) = (scene.cluster.now(), "INCR {@0}a, RENAME {@0}a {@0}b, ".repeat(300));
     assert_eq!(scene.ask(0, &format!("{pairs}GET {{@0}}b")), ":1 +OK ".repeat(300) + "1");
+    assert_eq!(scene.ask(0, &("ZREMRANGEBYRANK @0 0 1, ".repeat(300) + "PING")), ":0 ".repeat(300) + "+PONG");
     assert!(scene.cluster.now() < begun.plus_millis(1_500));
 }
 
@@ -116,11 +117,37 @@ fn a_write_waits_beyond_its_timeout_and_holds_back_no_later_read() {
     scene.cluster.node(0).unwrap().machines().for_each(|core| core.use_small_steps());
     let copier = start_slowly(&mut scene, "COPY @1 @2 REPLACE");
     let writer = scene.send(2, "ZADD @1 1 new");
+    assert_eq!(scene.ask(2, "ZCARD @1"), ":3000");
+    assert_eq!(scene.ask(2, "MULTI, ZCARD @1, GET @2, EXEC"), "+OK *2 :3000 old");
     scene.pass(6_000);
     assert_eq!(scene.ask(2, "ZCARD @1"), ":3000");
     assert_eq!(scene.cluster.take_received(copier), Some(Vec::new()));
     (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 0));
     assert_eq!([copier, writer].map(|client| scene.replies(client).unwrap()), [":1", ":1"]);
+}
+
+/// The reader fetches key 2 before the commit. The reply is late, so it borrows key 1 after the commit.
+#[test]
+fn a_reader_runs_again_if_the_copy_commits_under_its_lock() {
+    let (mut scene, _) = scene();
+    let copier = start_slowly(&mut scene, "RENAME @1 @2");
+    scene.cluster.cut(2, 1, 150);
+    let reader = scene.send(1, "MULTI, EXISTS @1, TYPE @2, EXEC");
+    scene.pass(5);
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 0));
+    assert_eq!([copier, reader].map(|client| scene.replies(client).unwrap()), ["+OK", "+OK *2 :0 +zset"]);
+}
+
+#[test]
+fn copies_in_steps_hold_back_no_command_that_runs_alone() {
+    let (mut scene, _) = scene();
+    assert_eq!(scene.ask(1, "COPY @1 a, COPY @1 b, COPY @1 c"), ":1 :1 :1");
+    scene.cluster.node(0).unwrap().machines().for_each(|core| core.use_small_steps());
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
+    let copiers = ["a", "b", "c"].map(|key| scene.send(0, &format!("COPY {key} {key}2")));
+    scene.pass(1_000);
+    assert!(scene.ask(0, "PINION RESOURCES").starts_with('*'));
+    assert!(copiers.into_iter().all(|client| scene.cluster.take_received(client) == Some(Vec::new())));
 }
 
 /// A MULTI block computes its result in memory.
@@ -185,7 +212,7 @@ fn standalone_scene() -> Scene {
 }
 
 #[test]
-fn a_lone_command_in_one_group_may_exceed_the_write_limit() {
+fn a_pipelined_command_in_one_group_may_exceed_the_write_limit() {
     let mut scene = standalone_scene();
     scene.ask(
         0,
@@ -194,13 +221,10 @@ fn a_lone_command_in_one_group_may_exceed_the_write_limit() {
     for (command, replies) in
         [("ZUNIONSTORE @0 1 short", ":7000 :7000 :1"), ("ZREMRANGEBYRANK @0 1 4600", ":4600 :2400 :0")]
     {
-        let client = scene.cluster.connect(0, 0);
-        scene.cluster.send(client, &words(&scene.expand(command)));
-        scene.cluster.cut(0, 0, 2);
-        scene.wait(2);
-        let later = scene.expand("ZCARD @0, EXPIRE @0 1000 NX, ECHO end-of-replies");
-        scene.cluster.send(client, &Vec::from_iter(later.split(", ").flat_map(words)));
-        assert_eq!(scene.replies(client).unwrap(), replies);
+        assert_eq!(
+            scene.ask(0, &format!("SET a 1, {command}, ZCARD @0, EXPIRE @0 1000 NX")),
+            format!("+OK {replies}")
+        );
     }
     assert_eq!(scene.ask(0, "ZRANGE @0 0 2, ZMSCORE @0 4600 6999"), "*3 0 4601 4602 *2 $-1 6999");
 }
@@ -221,6 +245,9 @@ fn bugs_with_large_copies_are_caught() {
         ("spilled-rows-collected", "each_command_copies_every_row_within_a_group_and_across_groups"),
         ("read-passes-after-deadline", "reads_see_the_old_values_meanwhile_until_a_key_expires"),
         ("steps-look-like-outage", "a_write_waits_beyond_its_timeout_and_holds_back_no_later_read"),
+        ("shared-lock-waits-for-steps", "a_write_waits_beyond_its_timeout_and_holds_back_no_later_read"),
+        ("shared-lock-outlives-commit", "a_reader_runs_again_if_the_copy_commits_under_its_lock"),
+        ("steps-share-a-lane", "copies_in_steps_hold_back_no_command_that_runs_alone"),
         ("copying-block-batched", "a_block_that_copies_keeps_its_write_limit_in_a_long_pipeline"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::large_copies::{test}")]);

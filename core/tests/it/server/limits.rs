@@ -220,7 +220,7 @@ fn input_beyond_each_limit_gets_a_final_error() {
         check(server, &words("SETBIT s 134217727 1"), &[":"]);
         check(server, &words("SETBIT long 4294967295 1"), &[":"]);
         check(server, &words("GETRANGE long 1 67108864"), &["$67108864"]);
-        check(server, &words("GET long"), &["-TOOLONG"]);
+        check(server, &words("GETEX long PERSIST"), &["-TOOLONG"]);
         for line in ["SETRANGE s 536870912 x", "APPEND long x"] {
             check(server, &words(line), &["-ERR string exceeds maximum allowed size"]);
         }

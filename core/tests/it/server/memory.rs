@@ -287,3 +287,25 @@ fn commands_on_a_large_collection_stay_within_the_bound() {
         check_peak_of(&server, GROUPS_MEMORY_MIB, &line[..6]);
     }
 }
+
+/// O1
+#[test]
+fn the_longest_string_is_read_within_the_bound() {
+    const BYTES: u64 = 512 << 20;
+    let scratch = Scratch::new("memory-streamed");
+    let Some(cpus) = super::cpus(1) else { return };
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &format!("{GROUPS_MEMORY_MIB}MiB")]);
+    let mut writer = server.connect();
+    // It waits for the feature level.
+    writer.ask(&["HSET", "hash", "field", "value"]);
+    assert_eq!(writer.ask(&["SETRANGE", "long", &(BYTES - 1).to_string(), "x"]), BYTES.to_string());
+    let (mut client, mut header, mut end) = (connect(&server), [0; 12], [0; 3]);
+    client.write_all(&get("long")).unwrap();
+    client.read_exact(&mut header).unwrap();
+    assert_eq!(&header, b"$536870912\r\n");
+    assert_eq!(writer.ask(&["DEL", "long"]), "1");
+    std::io::copy(&mut (&client).take(BYTES - 1), &mut std::io::sink()).unwrap();
+    client.read_exact(&mut end).unwrap();
+    assert_eq!(&end, b"x\r\n");
+    check_peak_of(&server, GROUPS_MEMORY_MIB, "GET");
+}

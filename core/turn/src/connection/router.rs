@@ -20,6 +20,7 @@ mod reports;
 mod retry;
 mod room;
 mod script;
+mod streamed;
 
 use displaced::Displacements;
 pub(crate) use displaced::Rerun;
@@ -136,6 +137,7 @@ pub struct ReplyRouter {
     pub(crate) outdated_reads: Vec<(ConnId, Waiter, SplitRead)>,
     /// The requests that came back because their routes were outdated.
     displaced: Displacements,
+    streamed: streamed::StreamedReplies,
     /// What was counted.
     pub counters: Counters,
     /// The same by command.
@@ -200,6 +202,7 @@ impl ReplyRouter {
             wanted_recalls: Vec::new(),
             outdated_reads: Vec::new(),
             displaced: Displacements::default(),
+            streamed: streamed::StreamedReplies::default(),
             counters: Counters::default(),
             tally: Tally::default(),
             open: None,
@@ -343,6 +346,11 @@ impl ReplyRouter {
                 if self.gatherings.get_mut(gathering).has_items() =>
             {
                 (HeadKind::Page { cursor }, count)
+            }
+            (Reply::Nested(_), _)
+                if let Some(first) = Displaced::of(reply).and_then(|it| it.operation.as_next_chunk()) =>
+            {
+                return self.open_streamed(waiter, (flight, index), first);
             }
             _ => return self.finish(waiter, flight, reply),
         };
@@ -494,6 +502,10 @@ impl ReplyRouter {
             Waiter::Census { place } => {
                 let copies = if let Reply::Bulk(bytes) = reply { Copies::from_bytes(bytes) } else { None };
                 self.counted.push((place, copies));
+                self.flights.release(flight);
+            }
+            Waiter::Probe { leg: streamed::CHUNK_LEG, .. } => {
+                self.take_chunk(waiter, reply);
                 self.flights.release(flight);
             }
             Waiter::Probe { conn, wait, leg } => {
@@ -662,7 +674,7 @@ impl ReplyRouter {
 
     /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.
     pub fn push(&mut self, conn: ConnId, bytes: &[u8]) -> bool {
-        let admitted = self.admits(conn, bytes.len());
+        let admitted = !self.streamed.is_midway(conn) && self.admits(conn, bytes.len());
         if admitted && let Some(connection) = self.conns.get_mut(conn) {
             connection.out.extend_from_slice(bytes);
             self.unsent_bytes += bytes.len();

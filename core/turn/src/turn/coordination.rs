@@ -105,13 +105,15 @@ impl<O: Owner> Core<O> {
         flow
     }
 
-    /// Lets a command of one group come back as a job if it is large. Later commands must then wait for its reply,
-    /// which would cost a pipeline a sync per command.
+    /// Lets a command of one group come back as a job if it is large. Later commands must then wait for its reply.
     #[inline]
     pub(super) fn begin_attempt(&mut self, conn: ConnId, operation: &OperationBuf) -> Option<OperationBuf> {
-        let may_return = self.connections.is_lone_command(conn) && self.level() >= Level::LONG_MEMBERS;
-        let attempt = may_return.then(|| operation.as_operation().as_attempt())??;
-        self.connections.router.conns.get_mut(conn)?.fence = Some(Fence::default());
+        let attempt =
+            operation.as_operation().as_attempt().filter(|_| self.level() >= Level::LONG_MEMBERS)?;
+        let connection = self.connections.router.conns.get_mut(conn)?;
+        connection.fence = Some(Fence::default());
+        // The rest of a long pipeline runs as jobs, so that it does not wait for a sync at every attempt.
+        connection.order.get_or_insert_default().has_waited = true;
         Some(attempt)
     }
 

@@ -165,7 +165,8 @@ impl<O: Owner> Core<O> {
             if self.must_delay_job(conn) {
                 return Some(Flow::Wait);
             }
-            let is_copy = self.is_copy(action);
+            let is_copy = self.is_copy(action)
+                || matches!(action, Action::Operation(it) if it.as_operation().can_run_in_steps());
             let order = self.connections.router.conns.get_mut(conn)?.order.as_mut()?;
             let needs_order = is_strict || is_copy || (is_announcement && order.last_write != Some(label));
             // The handler of EXEC must still find credit.

@@ -8,7 +8,7 @@ use super::{Claim, KeySet, Stage};
 use crate::group::waiting::Place;
 use crate::group::{Group, Moment};
 use crate::transaction::{AppendedRows, LentRows, TransactionId};
-use crate::{BatchBuf, Key, Replies, ReplyError, Timestamp, planted};
+use crate::{BatchBuf, Key, Replies, ReplyError, ScanPosition, Timestamp, planted};
 
 impl Claim {
     /// Whether a later lock is granted beside this one. A lock on all keys is not: its owner may take a cut.
@@ -52,6 +52,28 @@ impl Group {
         self.load.reads += 1;
         let claim = self.renew(id, now).filter(|claim| is_running && !matches!(claim.keys, KeySet::Empty));
         claim.map_or_else(Weak::new, |claim| Rc::downgrade(claim.loan.insert(rows.into())))
+    }
+
+    /// Adds a key to the locks of a session that has a loan, unless it would have to wait. Returns the time of that grant.
+    /// No swap and no step of a hand-over can have passed those locks, so the rest of their grant still holds.
+    pub fn extend_lock(
+        &mut self,
+        id: &TransactionId,
+        position: u64,
+        moment: &Moment<'_>,
+        time_ms: u64,
+    ) -> Option<u64> {
+        let key = KeySet::One(position);
+        let is_claimed =
+            self.gate.claims.iter().any(|claim| claim.owner != Some(*id) && claim.keys.overlaps(&key));
+        let is_free = (!is_claimed || planted::is("extended-lock-passes"))
+            && self.waiting.is_empty()
+            && self.machine.apply.state().owns(ScanPosition(position).slot())
+            && self.may_read(moment.mono)
+            && self.knows_enough(moment.mono, moment);
+        self.renew(id, moment.mono).filter(|claim| is_free && claim.loan.is_some())?.keys.merge(key);
+        self.load.reads += 1;
+        Some(self.latest_time_ms(time_ms))
     }
 
     /// Leaves the writes of a transaction with its locks.

@@ -2,7 +2,7 @@
 
 use pinion_wal::{LogIndex, Mono};
 
-use super::{Claim, KeySet, Stage};
+use super::{Claim, Gate, KeySet, Stage};
 use crate::group::{After, Group, Moment, refuse};
 use crate::limits::{GATE_SHUT_MS, LOCK_LEASE_MS_MAX, LOCKS_MAX, OPEN_TRANSACTIONS_MAX};
 use crate::operation::transaction::{
@@ -28,6 +28,25 @@ pub(super) struct Request {
 impl Claim {
     pub(super) fn is_granted_to(&self, id: Option<TransactionId>) -> bool {
         self.owner == id && matches!(self.stage, Stage::Granted { .. })
+    }
+}
+
+impl Gate {
+    /// Ends the shared locks that were [admitted](Claim::admits_lock) beside some writers. Their sessions run again.
+    fn end_passing_locks(&mut self, is_selected: impl Fn(&Claim) -> bool) {
+        let is_passed = |claim: &&Claim| {
+            (claim.admits_reads_until_ms > 0 || claim.follows_steps)
+                && !claim.is_shared
+                && claim.since().is_none()
+        };
+        let writers = self.claims.iter().filter(is_passed).filter(|claim| is_selected(claim));
+        for keys in Vec::from_iter(writers.map(|claim| claim.keys.clone())) {
+            self.claims.retain(|claim| {
+                !(claim.is_shared
+                    && matches!(claim.stage, Stage::Granted { .. })
+                    && claim.keys.overlaps(&keys))
+            });
+        }
     }
 }
 
@@ -115,6 +134,10 @@ impl Group {
                 }
             }
             Decoded::Release(Release { id, time_ms: judged_ms, .. }) => {
+                // A reader that has passed a writer must not find a key expired that the writer has found alive.
+                if judged_ms > 0 {
+                    self.gate.end_passing_locks(|writer| !writer.admits_read(judged_ms));
+                }
                 let has_held = self.renew(id, now).is_some();
                 self.unlock(id, out);
                 if !has_held {
@@ -160,6 +183,7 @@ impl Group {
             | Decoded::Resolve(_)
             | Decoded::Forget(_)
             | Decoded::Spill(_)
+            | Decoded::NextChunk(_)
             | Decoded::Pin(_) => {
                 out.reply(to, refusal);
             }
@@ -268,7 +292,10 @@ impl Group {
         out.reply(request.to, Reply::Bulk(&grant.encode()));
         let Request { lease_ms, .. } = request;
         claim.stage = Stage::Granted { until: moment.mono.plus_millis(lease_ms), lease_ms };
-        Some(holder.map(|holder| holder.keys.merge(std::mem::take(&mut claim.keys))).is_none())
+        let Some(holder) = holder else { return Some(true) };
+        holder.keys.merge(std::mem::take(&mut claim.keys));
+        holder.follows_steps |= claim.follows_steps;
+        Some(false)
     }
 
     /// Takes a batch with one record. It passes every claim, because others wait for it.
@@ -316,6 +343,9 @@ impl Group {
             Some(claim) => claim.stage = Stage::Logged { batch: self.next_batch, index: LogIndex(0) },
             None if has_planted_bug => {}
             None => return Err(ReplyError::TryAgain),
+        }
+        if !planted::is("shared-lock-outlives-commit") {
+            self.gate.end_passing_locks(|writer| writer.owner == Some(*id));
         }
         // What the transaction has found expired stays so.
         self.served_time_ms = self.served_time_ms.max(time_ms);

@@ -32,10 +32,12 @@ impl Group {
         &mut self,
         claim: &mut Claim,
         earlier: &[Claim],
-        now: Mono,
+        (now, time_ms): (Mono, u64),
         out: &mut dyn Replies,
     ) -> bool {
-        let locks = earlier.iter().filter(|other| other.owner.is_some() && other.conflicts(claim));
+        let locks = earlier.iter().filter(|other| {
+            other.owner.is_some() && other.conflicts(claim) && !other.admits_lock(claim, time_ms)
+        });
         // A lock on the whole group leaves no other keys.
         if claim.is_patient
             || locks.clone().chain([&*claim]).any(Claim::has_all_keys)

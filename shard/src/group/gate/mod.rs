@@ -147,6 +147,16 @@ impl Claim {
         }
     }
 
+    /// Whether a later shared lock is granted beside it. That lock ends if the owner of this one logs its commit first.
+    /// A lock on all keys must wait, because its owner may take a cut.
+    fn admits_lock(&self, later: &Self, time_ms: u64) -> bool {
+        later.is_shared
+            && later.owner.is_some()
+            && !matches!(later.keys, KeySet::All)
+            && self.admits_read(time_ms)
+            && !planted::is("shared-lock-waits-for-steps")
+    }
+
     fn is_held_from(&self, core: CoreId) -> bool {
         matches!(self.stage, Stage::Held { origin, .. } if origin == core)
     }
@@ -260,6 +270,11 @@ impl Group {
         time_ms: u64,
         out: &mut dyn Replies,
     ) {
+        if let Read::Operation { operation } = read.read()
+            && let Some(message) = operation.as_next_chunk()
+        {
+            return self.machine.read_chunk(message, to, out);
+        }
         if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
             return out.reply(to, Reply::Error(error));
         }
@@ -400,7 +415,9 @@ impl Group {
         out: &mut dyn Replies,
     ) -> bool {
         let passes = |lock: &Claim| {
-            lock.admits_read(self.latest_time_ms(time_ms)) && self.would_serve_at_once(claim, moment)
+            let time_ms = self.latest_time_ms(time_ms);
+            lock.admits_lock(claim, time_ms)
+                || lock.admits_read(time_ms) && self.would_serve_at_once(claim, moment)
         };
         let blocks = |other: &Claim| {
             let is_held_write = || matches!(other.stage, Stage::Held { batch: Some(_), .. });
@@ -435,7 +452,8 @@ impl Group {
             if is_overdue {
                 claim.refuse(ReplyError::TryAgain, out);
             }
-            return !is_overdue && !self.end_long_wait(claim, earlier, moment.mono, out);
+            return !is_overdue
+                && !self.end_long_wait(claim, earlier, (moment.mono, self.latest_time_ms(time_ms)), out);
         };
         for HeldRead { archive, epoch, to, after } in std::mem::take(&mut claim.reads) {
             let mut read = self.machine.apply.prepare(Read::open(&archive).expect("it was archived here"));

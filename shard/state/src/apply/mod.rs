@@ -26,6 +26,7 @@ mod prefetch;
 pub(crate) mod read;
 mod reply_cache;
 mod store;
+mod streamed;
 #[cfg(test)]
 mod tests;
 mod together;

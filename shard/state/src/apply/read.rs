@@ -5,10 +5,12 @@
 //! will look at: the versions that it sees are dropped once the safe point has passed it, and FLUSHALL drops tables at once.
 
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use pinion_lsm::{Cell, Get, Probe};
+use pinion_lsm::{Cell, Get, OwnedCell, Probe, Snapshot};
 
+use super::streamed::StreamedReplies;
 use super::{Apply, Prefetch, live};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
@@ -19,7 +21,8 @@ use crate::encoding::part::{array_items, reply_of};
 use crate::encoding::row::RowError;
 use crate::limits::READ_TASK_BYTES_MAX;
 use crate::{
-    Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, Timestamp, TypeFilter,
+    Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, RowKey, Timestamp,
+    TypeFilter,
 };
 
 /// A read whose key is encoded and whose memory is asked for. Prepare all reads of a turn, touch all until
@@ -61,8 +64,46 @@ impl<'a> Prepared<'a> {
 #[must_use = "the client waits for the answer"]
 pub struct PendingRead(Pin<Box<dyn Future<Output = Result<OwnedReply, ReadFailure>>>>);
 
+/// What a read needs in order to run later.
+struct Task {
+    snapshot: Snapshot,
+    context: tx::Context,
+    archive: Vec<u8>,
+    streamed: Rc<StreamedReplies>,
+}
+
+impl Task {
+    async fn run(
+        self,
+        row: Option<(RowKey, Option<(Timestamp, OwnedCell)>)>,
+    ) -> Result<OwnedReply, ReadFailure> {
+        let Self { snapshot, context, archive, streamed } = self;
+        let read = Read::open(&archive).expect("it was just archived");
+        let reservation = context.lookups.read_pool.reserve(READ_TASK_BYTES_MAX);
+        let threshold = streamed.threshold(&read, &context);
+        let kept = threshold.map(|_| context.clone());
+        let mut tx = Tx::over_snapshot(&snapshot, context, Some(reservation));
+        row.into_iter().for_each(|(name, version)| tx.supply_row(name, version));
+        if let Some(bytes) = threshold {
+            let limits = tx.limits_mut();
+            (limits.reply_value_bytes_max, limits.reply_bytes_max) = (bytes, bytes);
+        }
+        match tx.run(Program::Read(read)).await {
+            Ok(outcome)
+                if reply_of(&outcome.reply) == Reply::Error(ReplyError::AnswerTooLong)
+                    && let Some(context) = kept =>
+            {
+                Ok(streamed.open(snapshot, context, archive))
+            }
+            Ok(outcome) => Ok(owned_reply(&read, outcome.reply)),
+            Err(Interrupt::Failed(failure)) => Err(failure),
+            Err(other) => unreachable!("{other:?} in the task of a read"),
+        }
+    }
+}
+
 impl PendingRead {
-    fn new(read: impl Future<Output = Result<OwnedReply, ReadFailure>> + 'static) -> Self {
+    pub(super) fn new(read: impl Future<Output = Result<OwnedReply, ReadFailure>> + 'static) -> Self {
         Self(Box::pin(read))
     }
 
@@ -70,17 +111,17 @@ impl PendingRead {
         Self::new(std::future::ready(Err(error.into())))
     }
 
-    /// A read that runs in a transaction context.
-    fn transaction(tx: Tx, read: &Read<'_>) -> Self {
-        let mut archive = Vec::new();
-        read.archive(&mut archive);
+    /// A read that runs in a transaction context. That is large, so it is created only after the first disk read.
+    #[inline(never)]
+    fn transaction(task: Task, missed: Option<Probe>) -> Self {
         Self::new(async move {
-            let read = Read::open(&archive).expect("it was just archived");
-            match tx.run(Program::Read(read)).await {
-                Ok(outcome) => Ok(owned_reply(&read, outcome.reply)),
-                Err(Interrupt::Failed(failure)) => Err(failure),
-                Err(other) => unreachable!("{other:?} in the task of a read"),
-            }
+            let row = match missed {
+                Some(probe) => {
+                    Some((RowKey::join(probe.key(), b""), task.snapshot.tree().read(probe).await?))
+                }
+                None => None,
+            };
+            Box::pin(task.run(row)).await
         })
     }
 
@@ -93,21 +134,18 @@ impl PendingRead {
         time_ms: u64,
         probe: Probe,
     ) -> Self {
-        let tx = Box::new(apply.pin(apply.read_context(*database, at, time_ms)));
-        let (tree, lookups) = (apply.tree().clone(), apply.lookups().clone());
-        let mut archive = Vec::new();
-        read.archive(&mut archive);
+        let task = apply.task(apply.read_context(*database, at, time_ms), read);
         Self::new(async move {
-            let read = Read::open(&archive).expect("it was just archived");
-            let found = tree.read(probe).await?;
+            let found = task.snapshot.tree().read(probe).await?;
             let row = match &found {
                 Some((at, cell)) => live(*at, cell.borrow(), floor, time_ms)?,
                 None => None,
             };
             if row.is_some_and(|row| row.is_divided()) {
-                return Self::transaction(*tx, &read).await;
+                return Box::pin(task.run(None)).await;
             }
-            lookups.note(row.is_some());
+            task.context.lookups.note(row.is_some());
+            let read = Read::open(&task.archive).expect("it was just archived");
             Ok(tell_one(&read, row, time_ms, |answer| OwnedReply::from(answer)))
         })
     }
@@ -280,20 +318,22 @@ impl Apply {
         }
         self.lookups().transactions.update(|count| count + 1);
         let context = || self.read_context(*database, at, time_ms);
-        match self.store.run_on_stack(context(), program, only_key) {
-            Ok(tx) => {
+        let mut tx = self.store.stack_tx(context());
+        let pending = match tx.run_on_stack(program, only_key) {
+            Ok(()) => {
                 match flat_items(read, tx.reply_bytes()) {
                     Some((count, items)) => {
                         std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
                     }
                     None => out.reply(to, reply_of(tx.reply_bytes())),
                 }
-                self.store.recycle(tx);
+                None
             }
-            Err(Interrupt::Failed(failure)) => return Some(PendingRead::failed(failure)),
-            Err(_) => return Some(PendingRead::transaction(self.pin(context()), read)),
-        }
-        None
+            Err(Interrupt::Failed(failure)) => Some(PendingRead::failed(failure)),
+            Err(_) => Some(PendingRead::transaction(self.task(context(), read), tx.take_missed_row())),
+        };
+        self.store.recycle(tx);
+        pending
     }
 
     #[inline]
@@ -310,8 +350,15 @@ impl Apply {
         context
     }
 
-    fn pin(&self, context: tx::Context) -> Tx {
-        Tx::pinned(self.tree(), context, Some(self.lookups().read_pool.reserve(READ_TASK_BYTES_MAX)))
+    fn task(&self, context: tx::Context, read: &Read<'_>) -> Task {
+        let mut archive = Vec::new();
+        read.archive(&mut archive);
+        Task {
+            snapshot: self.tree().snapshot(context.env.at),
+            context,
+            archive,
+            streamed: self.store.streamed.clone(),
+        }
     }
 }
 

@@ -126,6 +126,7 @@ pub(super) struct Store {
     pub lanes: Lanes,
     pub spawner: Spawner,
     pub lookups: Rc<Lookups>,
+    pub streamed: Rc<super::streamed::StreamedReplies>,
     /// Bytes of rows written in the current run.
     pub written_bytes: usize,
     pub census: Rc<RefCell<Census>>,
@@ -165,6 +166,7 @@ impl Store {
             handing: Handing::default(),
             reshaped_at: state.last,
             may_overwrite: false,
+            streamed: Rc::default(),
             history_start: state.last,
             spare_tx: None.into(),
             flushed_scopes: BTreeSet::new(),
@@ -352,8 +354,14 @@ impl Store {
         program: Program<'_>,
         only_key: Option<&Key<'_>>,
     ) -> Result<Box<Tx>, Interrupt> {
-        let mut tx = Tx::reuse(self.spare_tx.take(), &self.tree, context);
+        let mut tx = self.stack_tx(context);
         tx.run_on_stack(program, only_key).map(|()| tx)
+    }
+
+    /// A transaction over the rows in memory. Pass it to [`Store::recycle`] afterwards.
+    #[inline]
+    pub fn stack_tx(&self, context: Context) -> Box<Tx> {
+        Tx::reuse(self.spare_tx.take(), &self.tree, context)
     }
 
     #[inline]
@@ -545,6 +553,7 @@ impl Store {
         let is_eager = planted::is("garbage-released-before-flush");
         let horizon = if is_eager { self.state.safe_point } else { flushed.safe_point };
         self.flushed = boundary.index;
+        self.streamed.expire(self.state.time_ms);
         self.tree.set_pins(self.state.pins().filter(|_| !planted::is("pins-ignored")));
         self.tree.set_tombstone_horizon(horizon);
         self.tree.set_safe_point(self.state.safe_point);

@@ -217,6 +217,30 @@ pub fn array_items(mut value: &[u8]) -> Option<impl Iterator<Item = Reply<'_>>> 
     }))
 }
 
+/// Begins a value whose bytes the caller appends.
+pub(crate) fn put_bulk_header(len: u32, out: &mut Vec<u8>) {
+    out.push(2);
+    out.extend(len.to_le_bytes());
+}
+
+/// The length of the value with which `bytes` begin, and the rest of them. The value may be incomplete.
+#[doc(hidden)]
+#[must_use]
+pub fn split_bulk_header(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let (len, rest) = bytes.strip_prefix(&[2])?.split_first_chunk()?;
+    Some((u32::from_le_bytes(*len) as usize, rest))
+}
+
+/// The number of values that a reply lacks after further parts. `None` if they are malformed or too many.
+#[doc(hidden)]
+#[must_use]
+pub fn missing_after(mut missing: u64, mut bytes: &[u8]) -> Option<u64> {
+    while !bytes.is_empty() {
+        missing = missing.checked_sub(1)?.checked_add(Part::take(&mut bytes)?.children())?;
+    }
+    Some(missing)
+}
+
 /// Whether bytes that came from elsewhere are parts.
 #[must_use]
 pub fn is_sound(mut bytes: &[u8]) -> bool {

@@ -209,14 +209,18 @@ impl Session {
             if !self.allows(operation) {
                 return Err(Abort::Refused(ReplyError::TryAgain));
             }
-            let (missing, flushes) = self.remote().missing_keys(keyspace, operation);
-            if flushes && !self.may_flush {
-                return Err(Abort::Flushes);
+            let only_key =
+                operation.first_key_and_member().and_then(|(key, _, is_only)| is_only.then_some(key));
+            if !only_key.is_some_and(|key| self.remote().covers(key.position())) {
+                let (missing, flushes) = self.remote().missing_keys(keyspace, operation);
+                if flushes && !self.may_flush {
+                    return Err(Abort::Flushes);
+                }
+                if !missing.is_empty() {
+                    self.remote().lock_missing(missing).await?;
+                }
             }
-            if !missing.is_empty() {
-                Box::pin(self.remote().lock_missing(missing)).await?;
-            }
-            self.tx.run_in_job(keyspace, operation).await.map_err(abort_of)
+            self.tx.run_in_job(keyspace, operation, only_key.as_ref()).await.map_err(abort_of)
         })
     }
 

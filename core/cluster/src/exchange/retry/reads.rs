@@ -175,6 +175,15 @@ impl<W: Recipient> Retries<W> {
         true
     }
 
+    /// Sends a read again whose reply was lost after it had arrived. Returns false if the read is not kept.
+    pub fn repeat_answered_read(&mut self, flight: u32, index: u32) -> bool {
+        let is_kept = matches!(self.kept(flight).reads.reads.get(index as usize), Some(Some(_)));
+        if is_kept {
+            self.withhold_read(flight, index);
+        }
+        is_kept
+    }
+
     pub(super) fn is_returned(&self, group: GroupId, age: Age) -> bool {
         self.streams.get(&group).is_some_and(|stream| age.number <= stream.returned_reads)
             && !planted::is("read-overtakes-returned-write")

@@ -273,6 +273,11 @@ impl ReplyRing {
         self.entries.get(place.0.wrapping_sub(self.head) as usize).map(|entry| entry.label)
     }
 
+    /// Whether the client does not want the reply of a place.
+    pub(crate) fn is_muted(&self, place: Place) -> bool {
+        self.entries.get(place.0.wrapping_sub(self.head) as usize).is_some_and(|entry| entry.muted)
+    }
+
     /// Whether an error waits for an earlier reply.
     pub(crate) fn holds_error(&self) -> bool {
         self.entries.iter().any(|entry| entry.failed)

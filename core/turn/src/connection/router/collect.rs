@@ -51,7 +51,8 @@ impl Collector for ReplyRouter {
     fn revoke(&mut self, flight: u32, waiter: Waiter) -> bool {
         let Waiter::Conn { conn, place, .. } = waiter else { return false };
         let Some(connection) = self.conns.get_mut(conn) else { return false };
-        let Some(bytes) = connection.ring.revoke(place, flight) else { return false };
+        let streamed = || self.streamed.revoke(flight, waiter).then_some(0);
+        let Some(bytes) = connection.ring.revoke(place, flight).or_else(streamed) else { return false };
         connection.replica_reads.iter_mut().for_each(|state| state.note(place, Way::Leader));
         self.sent(bytes);
         true

@@ -62,7 +62,7 @@ impl ReplyRouter {
     }
 
     /// A retry goes to the leader, whose state may be newer than the replica's.
-    fn note_retry(&mut self, waiter: Waiter) {
+    pub(super) fn note_retry(&mut self, waiter: Waiter) {
         if let Waiter::Conn { conn, place, .. } = waiter
             && let Some(state) = self.conns.get_mut(conn).and_then(|it| it.replica_reads.as_mut())
         {

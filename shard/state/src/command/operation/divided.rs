@@ -8,9 +8,9 @@ use crate::command::execute::fields::{self, field_operations};
 use crate::command::execute::{Env, bits};
 use crate::command::read::{bits_of, byte_range, missing_bit};
 use crate::command::tx::{Done, Pieces, Tx};
-use crate::encoding::part::Part;
+use crate::encoding::part::{Part, put_bulk_header};
 use crate::encoding::row::Row;
-use crate::limits::ExecLimits;
+use crate::limits::{ExecLimits, REPLY_CHUNK_BYTES, TX_PACE_ROW_BYTES};
 use crate::{Command, FieldOperation, Key, REDIS_KEYSPACE, Read, ReplyError, ValueType};
 
 /// The end of the bytes that a command may write, if it changes a part of a string that has `len` bytes.
@@ -168,8 +168,18 @@ async fn visit_bits(
 }
 
 pub(super) async fn reply_range(tx: &mut Tx, pieces: &Pieces<'_>, range: Range<usize>) -> Done {
+    // Only a task can stream a reply.
+    tx.expect_rows(range.len() / TX_PACE_ROW_BYTES)?;
     tx.check_value(range.len())?;
     let mut value = Vec::new();
+    if tx.is_streamed() {
+        put_bulk_header(range.len() as u32, &mut value);
+        for start in range.clone().step_by(REPLY_CHUNK_BYTES) {
+            pieces.copy(tx, start..range.end.min(start + REPLY_CHUNK_BYTES), &mut value).await?;
+            tx.reply_raw(std::mem::take(&mut value)).await?;
+        }
+        return Ok(());
+    }
     pieces.copy(tx, range, &mut value).await?;
     tx.reply(Part::Bulk(&value))
 }

@@ -236,7 +236,9 @@ impl<'a> Operation<'a> {
     }
 
     /// Whether a session can run it on any number of elements.
-    pub(crate) fn can_run_in_steps(&self) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn can_run_in_steps(&self) -> bool {
         self.copies_elements() || self.0[0] == attempt::FAMILY || attempt::Attempt::of(*self).is_some()
     }
 

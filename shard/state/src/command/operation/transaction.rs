@@ -93,9 +93,13 @@ operations! {
     /// Writes element rows of a generation that only the commit of the transaction makes visible.
     #[doc(hidden)]
     write 19 Spill { id: &'a TransactionId, effects: Effects<'a> } => spill;
-    /// Lets plain reads pass the locks of a transaction until it logs its commit, or until this time of the oracle.
+    /// Lets reads pass the locks of a transaction until it logs its commit, or until this time of the oracle.
     #[doc(hidden)]
     read 20 AdmitReads { id: &'a TransactionId, until_ms: u64 } => unanswered;
+    /// Replies with the chunk of a streamed reply at `offset`, and then a byte that is 1 after the last chunk. Replies null
+    /// if the replica no longer has that reply. Without an offset, it ends the reply. It needs neither a leader nor locks.
+    #[doc(hidden)]
+    read 21 NextChunk { group: u64, id: u64, offset: Option<u64>, nothing: Nothing<'a> } => unanswered;
 }
 
 impl<'a> Operation<'a> {
@@ -118,6 +122,16 @@ impl<'a> Operation<'a> {
     #[inline]
     pub(crate) fn is_snapshot_read(&self) -> bool {
         [ListPins::OPCODE, ReadPage::OPCODE].iter().any(|opcode| self.0.starts_with(opcode))
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn as_next_chunk(&self) -> Option<NextChunk<'a>> {
+        match self.0.starts_with(&NextChunk::OPCODE).then(|| self.transaction_message())?? {
+            Decoded::NextChunk(message) => Some(message),
+            _ => None,
+        }
     }
 
     #[doc(hidden)]

@@ -4,9 +4,11 @@
 //! they were first written. The collection type chooses the rest of each row key, its name.
 
 use std::ops::Bound;
+use std::rc::Rc;
 
 use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row, Tree};
 
+use super::chunks::CursorSlot;
 use super::pages::Pages;
 use super::{Done, Interrupt, Source, Tx};
 use crate::encoding::key::{RowKey, element_prefix, prefix_end};
@@ -59,6 +61,7 @@ pub(crate) struct Scan {
 enum Reader {
     Tree(Box<Cursor>),
     Leader(Box<Pages>),
+    Streamed(Rc<CursorSlot>),
 }
 
 impl Tx {
@@ -204,6 +207,7 @@ impl Tx {
             Source::Memory(tree) => {
                 Some(Reader::Tree(Box::new(tree.cursor(range, self.context.visible_at()))))
             }
+            _ if let Some(outlet) = &self.outlet => Some(Reader::Streamed(outlet.add_cursor())),
             Source::Pinned(_, view) => Some(Reader::Tree(Box::new(view.cursor(range)))),
             Source::Remote(remote) => Some(Reader::Leader(Box::new(Pages::new(remote, &from, &to)))),
         };
@@ -311,28 +315,53 @@ impl Scan {
 
     async fn read_stored(&mut self, tx: &Tx) -> Done {
         let (None, Some(cursor)) = (&self.stored, &mut self.cursor) else { return Ok(()) };
-        let (is_reverse, own) = (self.is_reverse, |row: Row<'_>| (row.key.to_vec(), row.value.to_vec()));
+        let is_reverse = self.is_reverse;
         self.stored = match (cursor, &tx.source) {
             (Reader::Leader(pages), Source::Remote(remote)) => match pages.next_lent(remote, is_reverse) {
                 None => Box::pin(pages.next(remote, is_reverse)).await?,
                 row => row,
             },
-            (Reader::Leader(_), _) => unreachable!("only a session has pages"),
+            (Reader::Streamed(slot), Source::Pinned(_, view)) => {
+                let mut cursor = slot.take().unwrap_or_else(|| {
+                    let after;
+                    Box::new(view.cursor(match (&self.position, is_reverse) {
+                        (Bound::Excluded(row), true) => KeyRange { from: &self.end, to: Some(row) },
+                        (Bound::Excluded(row), false) => {
+                            after = [row, &[0][..]].concat();
+                            KeyRange { from: &after, to: Some(&self.end) }
+                        }
+                        (Bound::Included(row), _) => KeyRange { from: row, to: Some(&self.end) },
+                        (Bound::Unbounded, _) => unreachable!("a scan has a range"),
+                    }))
+                });
+                let row = step(&mut cursor, is_reverse).await?;
+                slot.set(Some(cursor));
+                row
+            }
+            (Reader::Leader(_) | Reader::Streamed(_), _) => {
+                unreachable!("the reader belongs to another source")
+            }
             (_, Source::Memory(_)) if tx.processed_bytes > TX_STACK_SCAN_BYTES_MAX => {
                 return Err(Interrupt::NeedsTask.into());
             }
             (Reader::Tree(cursor), Source::Memory(_)) => {
                 cursor.try_step(is_reverse).ok_or(Interrupt::NeedsTask)??.map(own)
             }
-            (Reader::Tree(cursor), _) => {
-                // Boxed, because the future of a disk read would make every program's future large.
-                let step = async move { if is_reverse { cursor.prev().await } else { cursor.next().await } };
-                Box::pin(step).await?.map(own)
-            }
+            (Reader::Tree(cursor), _) => step(cursor, is_reverse).await?,
         };
         if self.stored.is_none() {
             self.cursor = None;
         }
         Ok(())
     }
+}
+
+fn own(row: Row<'_>) -> (Vec<u8>, Vec<u8>) {
+    (row.key.to_vec(), row.value.to_vec())
+}
+
+async fn step(cursor: &mut Cursor, is_reverse: bool) -> Done<Option<(Vec<u8>, Vec<u8>)>> {
+    // Boxed, because the future of a disk read would make every program's future large.
+    let step = async move { if is_reverse { cursor.prev().await } else { cursor.next().await } };
+    Ok(Box::pin(step).await?.map(own))
 }

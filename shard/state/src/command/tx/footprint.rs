@@ -121,6 +121,11 @@ impl Footprint {
         all
     }
 
+    /// The group and the position of each key, with repetitions. `None` if it has a whole group.
+    pub(super) fn positions(&self) -> Option<impl ExactSizeIterator<Item = (GroupId, u64)> + Clone> {
+        self.whole_groups.is_empty().then(|| self.keys.iter().map(|key| (key.group, key.position)))
+    }
+
     /// Adds keys that will probably be read.
     #[doc(hidden)]
     pub fn add_keys<'k>(

@@ -76,12 +76,17 @@ impl Tx {
     }
 
     /// Runs one operation of the current job, and returns its reply.
-    pub async fn run_in_job(&mut self, keyspace: Keyspace, operation: Operation<'_>) -> Done<Vec<u8>> {
+    pub async fn run_in_job(
+        &mut self,
+        keyspace: Keyspace,
+        operation: Operation<'_>,
+        only_key: Option<&crate::Key<'_>>,
+    ) -> Done<Vec<u8>> {
         self.select(keyspace);
         (self.reply, self.value_bytes) = (Vec::with_capacity(64), 0);
         let savepoint = self.savepoint();
         let result = match self.pace().await {
-            Ok(()) => Program::Operation(operation).run(self).await,
+            Ok(()) => Program::Operation(operation).run_with(only_key, self).await,
             stop => stop,
         };
         self.conclude(&savepoint, result).map(|()| std::mem::take(&mut self.reply))

@@ -33,6 +33,11 @@ pub trait LocalGroups {
         Weak::new()
     }
 
+    /// Adds a key to the locks of a running session, if nobody else claims it. Returns the time of that grant.
+    fn extend_lock(&mut self, _: GroupId, _: &TransactionId, _position: u64) -> Option<u64> {
+        None
+    }
+
     /// Whether the next entry of a group commits exactly when this core's log has it.
     fn commits_alone(&self, _: GroupId) -> bool {
         false

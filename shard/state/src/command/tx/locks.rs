@@ -46,7 +46,7 @@ impl Locks {
 }
 
 impl Remote {
-    pub(super) fn covers(&self, position: ScanPosition) -> bool {
+    pub fn covers(&self, position: ScanPosition) -> bool {
         self.locked.granted_ms(&self.link, position).is_some()
     }
 
@@ -149,9 +149,35 @@ impl Remote {
         (missing, flushes)
     }
 
+    /// Locks a few keys without messages, if their groups lend their rows and all are free.
+    async fn extend_locally(&mut self, missing: &Footprint) -> Option<()> {
+        const KEYS_MAX: usize = 16;
+        let has_room = |(group, _)| {
+            self.loans.contains_key(&group)
+                && matches!(self.locked.groups.get(&group), Some(Some(locked)) if locked.len() + KEYS_MAX <= LOCKED_KEYS_MAX)
+        };
+        let keys = missing.positions().filter(|keys| keys.len() <= KEYS_MAX && keys.clone().all(has_room))?;
+        let (id, mut grants) = (self.id, Vec::from_iter(keys.map(|(group, position)| (group, position, 0))));
+        let granted = self.link.locally(move |_, local| {
+            for (group, position, time_ms) in &mut grants {
+                *time_ms = local.extend_lock(*group, &id, *position)?;
+            }
+            Some(grants)
+        });
+        for (group, position, time_ms) in granted.await? {
+            if self.locked.granted_ms.insert(position, time_ms).is_none() {
+                self.locked.groups.get_mut(&group)?.as_mut()?.push(position);
+            }
+        }
+        Some(())
+    }
+
     /// Locks keys that the session has not locked yet, without waiting for other sessions.
     pub async fn lock_missing(&mut self, missing: Footprint) -> Result<(), Abort> {
         self.touched.merge(&missing);
+        if self.extend_locally(&missing).await.is_some() {
+            return Ok(());
+        }
         let mut wanted = missing.by_group();
         wanted.retain(|keys| !matches!(self.locked.groups.get(&keys.group), Some(None)));
         let is_crowded = |keys: &&GroupKeys<'_>| {
@@ -162,6 +188,6 @@ impl Remote {
             self.touched.add_group(group);
             return Err(Abort::Conflict(group));
         }
-        if wanted.is_empty() { Ok(()) } else { self.lock(&wanted, false).await.map(drop) }
+        if wanted.is_empty() { Ok(()) } else { Box::pin(self.lock(&wanted, false)).await.map(drop) }
     }
 }

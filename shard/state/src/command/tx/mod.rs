@@ -16,6 +16,7 @@
 //! | a program on the stack never suspends | its future is dropped after one poll |
 
 mod chain;
+mod chunks;
 pub(crate) mod effects;
 mod elements;
 mod events;
@@ -43,11 +44,12 @@ mod stack;
 
 use std::rc::Rc;
 
-use pinion_lsm::{ReadError, Tree, View};
+use pinion_lsm::{ReadError, Snapshot, Tree, View};
 use pinion_wal::task::{Spawner, Turn};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use chain::AppendedRows;
+pub(crate) use chunks::Chunks;
 pub(crate) use elements::{Elements, Scan};
 pub(crate) use events::{Event, single_row_events};
 pub use footprint::Footprint;
@@ -216,7 +218,7 @@ pub(crate) struct Savepoint {
 }
 
 /// The place of a header in the reply, for a count that is known only later.
-pub(crate) struct Header(usize);
+pub(crate) struct Header(Option<usize>);
 
 /// The reads, writes and reply of one command or one MULTI block.
 pub(crate) struct Tx {
@@ -228,6 +230,10 @@ pub(crate) struct Tx {
     reservation: Option<Reservation>,
     /// Held by a read that needs much memory, so that a core runs one of them at a time.
     turn: Option<Turn>,
+    /// The first row that the program has missed on the stack.
+    cold_row: Option<Box<rows::ColdRow>>,
+    /// Set if the reply is streamed.
+    outlet: Option<Rc<chunks::Outlet>>,
     /// At least the bytes of the rows in the overlay.
     written_bytes: usize,
     /// Bytes of existing rows read and of rows written so far. Deleted rows count nothing, because
@@ -261,6 +267,8 @@ impl Tx {
             reply: Vec::new(),
             reservation,
             turn: None,
+            outlet: None,
+            cold_row: None,
             written_bytes: 0,
             processed_bytes: 0,
             element_bytes: 0,
@@ -281,6 +289,11 @@ impl Tx {
         Self::new(context, Source::Pinned(tree.clone(), view), reservation)
     }
 
+    /// The same over a snapshot.
+    pub fn over_snapshot(snapshot: &Snapshot, context: Context, reservation: Option<Reservation>) -> Self {
+        Self::new(context, Source::Pinned(snapshot.tree().clone(), snapshot.view()), reservation)
+    }
+
     /// Runs a program. A program that fails writes nothing and replies with its error.
     pub async fn run(mut self, program: Program<'_>) -> Result<Outcome, Interrupt> {
         let keyspace = self.context.env.keyspace;
@@ -289,7 +302,11 @@ impl Tx {
                 // A read starts again on the same view, without a reservation, once its turn has come.
                 Err(Stop::Interrupt(Interrupt::NoRoom)) if !self.context.is_logged => {
                     self.select(keyspace);
-                    self = Self { turn: self.turn, ..Self::new(self.context, self.source, None) };
+                    self = Self {
+                        turn: self.turn,
+                        limits: self.limits,
+                        ..Self::new(self.context, self.source, None)
+                    };
                     // Few may wait for a turn. This read holds only its view, so it can wait for its place among those.
                     let lookups = self.context.lookups.clone();
                     let waits = self.turn.is_none() && !crate::planted::is("large-reads-not-queued");
@@ -404,11 +421,18 @@ impl Tx {
 
     /// Appends a header whose count is not known yet. Pass the result to [`Tx::set_count`].
     pub fn reply_header(&mut self, header: fn(u32) -> Part<'static>) -> Done<Header> {
-        self.reply(header(0)).map(|()| Header(self.reply.len()))
+        self.reply(header(0)).map(|()| Header(Some(self.reply.len())))
+    }
+
+    /// Appends a header of a streamed reply, whose count cannot change later.
+    pub fn reply_counted_header(&mut self, header: fn(u32) -> Part<'static>, count: usize) -> Done<Header> {
+        let count = u32::try_from(count).map_err(|_| Stop::Limit(ReplyError::AnswerTooLong))?;
+        self.reply(header(count)).map(|()| Header(None))
     }
 
     /// Sets the count of a header.
     pub fn set_count(&mut self, Header(end): Header, count: usize) {
+        let Some(end) = end else { return };
         let count = u32::try_from(count).expect("limits bound every reply");
         self.reply[end - size_of::<u32>()..end].copy_from_slice(&count.to_le_bytes());
     }
@@ -454,7 +478,11 @@ impl Tx {
     #[inline]
     pub async fn pace(&mut self) -> Done {
         if self.count_row()? {
-            self.context.spawner.pace().await;
+            if self.has_chunk() {
+                Box::pin(self.hand_over_chunk()).await
+            } else {
+                self.context.spawner.pace().await
+            }
         }
         Ok(())
     }
@@ -468,7 +496,7 @@ impl Tx {
         }
         match self.source {
             Source::Memory(_) => self.expect_rows(0).map(|()| false),
-            _ => Ok(self.rows.is_multiple_of(TX_PACE_ROWS)),
+            _ => Ok(self.rows.is_multiple_of(TX_PACE_ROWS) || self.has_chunk()),
         }
     }
 

@@ -57,7 +57,7 @@ pub(crate) struct Remote {
     pub databases: DatabaseMap,
     /// The keys that the current job has asked for because they were not locked.
     pub touched: Footprint,
-    loans: FxHashMap<GroupId, Weak<LentRows>>,
+    pub(super) loans: FxHashMap<GroupId, Weak<LentRows>>,
     /// The rows of the transactions whose locks it has [passed](super::chain). `None` if it may pass none.
     pub predecessors: Option<Vec<Rc<AppendedRows>>>,
     /// Whether its reads hold only after the proposed entries: it has inherited a row, or may have found one expired.

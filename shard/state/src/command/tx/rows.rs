@@ -125,7 +125,23 @@ enum Lookup {
 
 type Fetched = Result<Option<(Timestamp, OwnedCell)>, ReadError>;
 
+/// Spares the task of a read another search for the row that has ended its run on the stack.
+pub(super) enum ColdRow {
+    Missed(Probe),
+    Read(RowKey, Option<(Timestamp, OwnedCell)>),
+}
+
 impl Tx {
+    /// The disk read that has ended the last run on the stack, if one has.
+    pub fn take_missed_row(&mut self) -> Option<Probe> {
+        if let ColdRow::Missed(probe) = *self.cold_row.take()? { Some(probe) } else { None }
+    }
+
+    /// Supplies the result of such a read, at the timestamp of this transaction.
+    pub fn supply_row(&mut self, row: RowKey, version: Option<(Timestamp, OwnedCell)>) {
+        self.cold_row = Some(Box::new(ColdRow::Read(row, version)));
+    }
+
     fn metadata_row(&self, key: &Key<'_>) -> RowKey {
         key.row(self.keyspace(), RowKind::Metadata)
     }
@@ -173,8 +189,9 @@ impl Tx {
         if let Some(cell) = self.overlay.get(row, hash) {
             with(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline));
         } else if !self.overlay.flushes(row)
-            && let Get::OnDisk(_) = self.tree().get(row, hash, self.context.visible_at(), with)
+            && let Get::OnDisk(probe) = self.tree().get(row, hash, self.context.visible_at(), with)
         {
+            self.cold_row = Some(Box::new(ColdRow::Missed(probe)));
             return Err(Interrupt::NeedsTask.into());
         }
         Ok(())
@@ -236,6 +253,12 @@ impl Tx {
                 Some(version) => Ok(version),
                 None => Box::pin(self.remote_version(row, bytes_max)).await,
             };
+        }
+        if let Some(cold) =
+            self.cold_row.take_if(|cold| matches!(&**cold, ColdRow::Read(name, _) if **name == *row))
+            && let ColdRow::Read(_, version) = *cold
+        {
+            return self.fetched(version);
         }
         match self.peek(row, bytes_max)? {
             Ok(version) => Ok(version),

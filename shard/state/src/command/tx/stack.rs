@@ -94,6 +94,8 @@ impl Tx {
             source: _,
             reservation: None,
             turn: None,
+            outlet: _,
+            cold_row: _,
             update: None,
             has_swapped: false,
             overlay,

@@ -78,6 +78,15 @@ pub(super) async fn collections(world: &World, round: u64) -> Outcome {
         let nodes = (0..cluster.count()).filter_map(|node| cluster.node(node));
         nodes.flat_map(|node| node.machines()).for_each(|core| core.use_small_steps());
     }
+    if world.draw(..2) == 0 {
+        // These replies have one chunk, so no fault can break them off midway.
+        let cluster = &mut world.scene().patient.cluster;
+        for node in 0..cluster.count() {
+            let Some(node) = cluster.node_mut(node) else { continue };
+            (0..node.machines().count())
+                .for_each(|core| node.machine_mut(core).owner_mut().stream_replies_above(100));
+        }
+    }
     let (add, store, read) = match world.draw(..6) {
         4 => ("ZADD", format!("ZUNIONSTORE {third} 2 {second} {second}"), "ZRANGE KEY 0 -1"),
         5 => ("SADD", format!("ZINTERSTORE {third} 2 {second} {second}"), "ZRANGE KEY 0 -1"),

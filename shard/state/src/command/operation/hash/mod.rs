@@ -154,7 +154,13 @@ async fn hlen(tx: &mut Tx, HLen { key }: HLen<'_>) -> Done {
 
 async fn hgetall(tx: &mut Tx, HGetAll { key, fields, values }: HGetAll<'_>) -> Done {
     let hash = Hash::open(tx, key).await?;
-    let header = tx.reply_header(if fields && values { Part::Map } else { Part::Array })?;
+    let kind = if fields && values { Part::Map } else { Part::Array };
+    let header = if tx.is_streamed() {
+        let len = hash.len(tx).await?;
+        tx.reply_counted_header(kind, len)?
+    } else {
+        tx.reply_header(kind)?
+    };
     tx.expect_rows(hash.rows())?;
     let mut len = 0;
     let reply = |tx: &mut Tx, field: &[u8], value: &[u8]| {

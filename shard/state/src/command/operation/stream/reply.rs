@@ -44,7 +44,16 @@ pub(super) async fn reply_entries(
     mut entries: Entries,
     count: u64,
 ) -> Done {
-    let (header, mut len) = (tx.reply_header(Part::Array)?, 0);
+    let header = if tx.is_streamed() {
+        let (mut ahead, mut len) = (entries.clone(), 0);
+        while (len as u64) < count && ahead.next(tx, stream).await?.is_some() {
+            len += 1;
+        }
+        tx.reply_counted_header(Part::Array, len)?
+    } else {
+        tx.reply_header(Part::Array)?
+    };
+    let mut len = 0;
     while (len as u64) < count
         && let Some(entry) = entries.next(tx, stream).await?
     {

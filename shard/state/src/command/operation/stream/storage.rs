@@ -94,6 +94,7 @@ impl Fields {
 }
 
 /// Iterates over the entries in a range of ids.
+#[derive(Clone)]
 pub(crate) struct Entries {
     /// The inclusive range that is left after the current block.
     rest: Option<(Id, Id)>,

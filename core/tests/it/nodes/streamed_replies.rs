@@ -1,0 +1,190 @@
+//! O1: a large reply leaves in chunks, and shows one version of its key.
+
+use pinion_command::budget::ledger::Budgets;
+use pinion_shard::{GroupId, Key};
+
+use super::leadership::{groups, keys_led};
+use super::ranges::split;
+use super::transactions::Scene;
+use super::*;
+
+const BUDGET_BYTES: usize = 1 << 20;
+const ELEMENTS: usize = 2_000;
+
+/// Replies above 1,000 bytes are streamed, and node 0 has little memory for replies.
+fn scene() -> Scene {
+    let mut options = NodeOptions { request_timeout_ms: 10_000, ..NodeOptions::small(1, 3, seed(431)) };
+    (options.shard, options.rows) = Default::default();
+    options.world.receive_bytes_max = 1 << 30;
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(MILLIS, |_| false);
+    let keys = [0, 1, 2].map(|node| keys_led(&mut cluster, node).remove(0));
+    (0..3).for_each(|node| groups(&mut cluster, node).stream_replies_above(1_000));
+    cluster.node_mut(0).unwrap().machine_mut(0).set_reply_budgets(&Budgets::fixed(BUDGET_BYTES as u64));
+    Scene::of(cluster, keys)
+}
+
+/// Repeats `element` after `command`, each time with another number for `#`, and 1,000 bytes for `%`.
+fn fill(scene: &mut Scene, command: &str, element: &str) {
+    let of =
+        |number: usize| element.replace('#', &number.to_string()).replace('%', &format!("{number:_<1000}"));
+    scene.ask(1, &format!("{command}{}", String::from_iter((1..=ELEMENTS).map(of))));
+}
+
+/// A MULTI block builds its reply whole.
+fn whole(scene: &mut Scene, read: &str) -> String {
+    scene.ask(2, &format!("MULTI, {read}, EXEC")).strip_prefix("+OK *1 ").unwrap().to_owned()
+}
+
+fn open_replies(scene: &mut Scene, node: usize) -> usize {
+    let groups = groups(&mut scene.cluster, node);
+    (16..19).filter_map(|group| groups.machine(GroupId(group))).map(|it| it.streamed_replies()).sum()
+}
+
+/// Starts a pipeline on node 0, whose client does not read.
+fn stall(scene: &mut Scene, pipeline: &str) -> ClusterClient {
+    let client = scene.send(0, pipeline);
+    scene.cluster.set_reading(client, false);
+    scene.pass(300);
+    assert!(open_replies(scene, 0) + open_replies(scene, 1) > 0, "{pipeline} is not streamed");
+    let node = scene.cluster.node(0).unwrap();
+    node.check();
+    let held: usize = node.machines().flat_map(|core| core.conns().iter()).map(|it| it.reply_bytes()).sum();
+    assert!(held <= BUDGET_BYTES, "{held} bytes of replies");
+    client
+}
+
+fn resume(scene: &mut Scene, client: ClusterClient) -> String {
+    scene.cluster.set_reading(client, true);
+    scene.replies(client).unwrap()
+}
+
+/// Key 1 is a hash. Also returns the reply to HGETALL.
+fn scene_with_hash() -> (Scene, String) {
+    let mut scene = scene();
+    fill(&mut scene, "HSET @1", " # %");
+    let expected = whole(&mut scene, "HGETALL @1");
+    (scene, expected)
+}
+
+fn connections(scene: &Scene) -> usize {
+    scene.cluster.node(0).unwrap().machines().map(|core| core.conns().len()).sum()
+}
+
+#[test]
+fn each_command_streams_what_it_would_reply_whole() {
+    let mut scene = scene();
+    for (command, element, reads) in [
+        ("HSET @1", " # %", &["HGETALL @1", "HVALS @1"][..]),
+        ("RPUSH @1", " %", &["LRANGE @1 3 -2"]),
+        ("SADD @1", " %", &["SMEMBERS @1"]),
+        ("ZADD @1", " # %", &["ZRANGE @1 0 -1 WITHSCORES", "ZREVRANGEBYSCORE @1 1990 5"]),
+        ("PING", ", XADD @1 # f %", &["XRANGE @1 7 +", "XREVRANGE @1 + - COUNT 1900"]),
+        ("SETRANGE @1 300000 ", "%", &["GET @1", "GETRANGE @1 7 2097158"]),
+    ] {
+        fill(&mut scene, &format!("DEL @1, {command}"), element);
+        for read in reads {
+            let expected = whole(&mut scene, read);
+            let client =
+                stall(&mut scene, &format!("PING, {read}, ECHO between, CLIENT REPLY SKIP, {read}, {read}"));
+            assert!(resume(&mut scene, client) == format!("+PONG {expected} between {expected}"), "{read}");
+            scene.pass(10);
+            assert_eq!(open_replies(&mut scene, 1), 0);
+        }
+    }
+}
+
+#[test]
+fn a_stalled_reply_keeps_its_version_and_no_memtable() {
+    let (mut scene, expected) = scene_with_hash();
+    let client = stall(&mut scene, "HGETALL @1");
+    fill(&mut scene, "PING", ", HSET @1 # new");
+    scene.ask(1, "PINION FLUSH");
+    scene.pass(2_000);
+    assert!(groups(&mut scene.cluster, 1).engine().memtable_bytes() < 1 << 20);
+    scene.ask(1, "FLUSHALL");
+    assert!(resume(&mut scene, client) == expected);
+}
+
+#[test]
+fn a_reply_outlasts_a_new_leader_and_a_split() {
+    for mode in ["LEADER", "REPLICA"] {
+        let (mut scene, expected) = scene_with_hash();
+        let client = stall(&mut scene, &format!("PINION READS {mode}, HGETALL @1"));
+        scene.move_leader_of_key_1();
+        scene.run(&split(Key::new(scene.expand("@1").as_bytes()).slot().0));
+        scene.pass(2_000);
+        assert!(resume(&mut scene, client) == format!("+OK {expected}"), "{mode}");
+    }
+}
+
+#[test]
+fn a_chunk_that_is_lost_is_produced_again() {
+    let (mut scene, expected) = scene_with_hash();
+    let client = stall(&mut scene, "HGETALL @1");
+    scene.cluster.cut(1, 0, 50);
+    scene.cluster.set_reading(client, true);
+    scene.pass(20);
+    scene.cluster.reset(1);
+    assert!(resume(&mut scene, client) == expected);
+}
+
+#[test]
+fn a_crash_before_the_first_byte_repeats_the_read() {
+    let (mut scene, expected) = scene_with_hash();
+    assert_eq!(scene.ask(1, "SETRANGE @2 2000000 x"), ":2000001");
+    let (first, client) = (whole(&mut scene, "GET @2"), scene.send(0, "HGETALL absent"));
+    scene.replies(client);
+    scene.cluster.set_reading(client, false);
+    scene.cluster.send(
+        client,
+        &["GET @2", "HGETALL @1", "ECHO end-of-replies"].map(|it| words(&scene.expand(it))).concat(),
+    );
+    scene.pass(300);
+    assert_eq!(open_replies(&mut scene, 1), 1);
+    scene.cluster.crash(1, Pattern::Nothing);
+    assert!(resume(&mut scene, client) == format!("{first} {expected}"));
+}
+
+#[test]
+fn a_crash_midway_closes_the_connection() {
+    let (mut scene, _) = scene_with_hash();
+    let client = stall(&mut scene, "HGETALL @1");
+    let before = connections(&scene);
+    scene.cluster.crash(1, Pattern::Nothing);
+    scene.cluster.set_reading(client, true);
+    scene.pass(10_000);
+    assert_eq!(connections(&scene), before - 1);
+    assert_eq!(scene.cluster.node(0).unwrap().machines().map(|core| core.in_flight()).sum::<usize>(), 0);
+}
+
+#[test]
+fn a_client_that_stops_reading_is_disconnected() {
+    let (mut scene, _) = scene_with_hash();
+    stall(&mut scene, "HGETALL @1");
+    let before = connections(&scene);
+    scene.pass(61_000);
+    assert_eq!((connections(&scene), open_replies(&mut scene, 1)), (before - 1, 0));
+}
+
+#[test]
+fn many_clients_share_the_memory_for_replies() {
+    let (mut scene, expected) = scene_with_hash();
+    let clients = [(); 8].map(|()| stall(&mut scene, "HGETALL @1"));
+    assert_eq!(scene.ask(0, "HGET @1 1").len(), 1_000);
+    clients.iter().for_each(|&client| scene.cluster.set_reading(client, true));
+    assert!(clients.into_iter().all(|client| resume(&mut scene, client) == expected));
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn bugs_with_streamed_replies_are_caught() {
+    for (bug, test) in [
+        ("snapshot-overwritten", "a_stalled_reply_keeps_its_version_and_no_memtable"),
+        ("streamed-reply-holds-memtables", "a_stalled_reply_keeps_its_version_and_no_memtable"),
+        ("snapshot-excised", "a_reply_outlasts_a_new_leader_and_a_split"),
+        ("streamed-reply-repeated", "a_crash_midway_closes_the_connection"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::streamed_replies::{test}")]);
+    }
+}
