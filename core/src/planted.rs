@@ -42,6 +42,8 @@
 //! | `shipped-pipeline-refused` | a full coordinator refuses a script in the middle of a pipeline |
 //! | `stuck-reads-block-others` | a few unanswered reads keep new connections and readers of long values waiting |
 //! | `short-reads-wait-for-room` | small transactions wait while the replies of other clients fill the memory |
+//! | `chunks-crowd-out-replies` | short replies are refused while long chunks fill the memory |
+//! | `first-chunk-leaves-at-once` | a failover breaks off a streamed reply that would have fit in memory |
 //! | `steps-share-a-lane` | snapshot commands wait behind commands in steps |
 //! | `streamed-reply-repeated` | a read runs again although a part of its reply has left |
 //! | `slow-readers-look-stopped` | reads stop waiting for reply memory although clients keep taking replies |

@@ -1,6 +1,6 @@
 //! A snapshot keeps one timestamp readable for a slow reader.
 //!
-//! Unlike a [`View`], it holds no memtable, so it cannot stall writes. Flushes and compactions keep the versions that it
+//! Unlike a [`View`], it keeps no flushed memtable in memory. Flushes and compactions keep the versions that it
 //! sees, and its reader takes a new view for each step. An excision removes rows at all timestamps. So the snapshots that
 //! exist then keep the memtables and tables from before it.
 

@@ -22,8 +22,8 @@ pub struct View {
 }
 
 impl Tree {
-    /// Pins the tree as it is now, for reads at `at`. Pinned memtables count against the memory
-    /// budget until the view is dropped.
+    /// Pins the tree as it is now, for reads at `at`. Pinned memtables stay in memory until the view is
+    /// dropped, outside the budget once they are flushed.
     #[must_use]
     pub fn view(&self, at: Timestamp) -> View {
         let memtables = self.shared.memtables.borrow().clone();

@@ -238,21 +238,11 @@ fn dump_in_pages(server: &mut Connection, key: &[u8]) -> Result<Value, String> {
 }
 
 fn dump_string(server: &mut Connection, key: &[u8]) -> Result<Value, String> {
-    const PAGE_BYTES: usize = 4 << 20;
-    let (mut string, mut payload) = (Vec::new(), vec![kind::STRING]);
-    let len = server.call(&[b"STRLEN", key])?.number();
-    loop {
-        match server.call(&[b"GETRANGE", key, &text(string.len()), &text(string.len() + PAGE_BYTES - 1)])? {
-            Value::Bulk(Some(page)) if page.is_empty() => break,
-            Value::Bulk(Some(page)) => string.extend(page),
-            error => return Ok(error),
-        }
-    }
-    if string.is_empty() || len.is_none_or(|len| len > string.len() as u64) {
-        return Ok(Value::Error(
-            "the string was replaced or deleted while it was read. Try again".to_owned(),
-        ));
-    }
+    let string = match server.call(&[b"GET", key])? {
+        Value::Bulk(Some(string)) => string,
+        other => return Ok(other),
+    };
+    let mut payload = vec![kind::STRING];
     rdb::put_string(&string, usize::MAX, &mut payload);
     payload.extend(rdb::VERSION.to_le_bytes().into_iter().chain([0; 8]));
     Ok(Value::Bulk(Some(payload)))

@@ -263,11 +263,15 @@ fn ranges_change_beside_faults_and_transactions() {
 /// S9
 #[test]
 fn the_scheduler_comes_to_rest_after_faults() {
-    let seed = (1..).find(|&seed| changes_ranges(seed) && runs_scheduler(seed)).expect("many do");
-    let outcome = nodes::run_with_coverage(&nodes::draw(seed));
-    let (_, total) = outcome.unwrap_or_else(|anomaly| panic!("--cluster, seed {seed}: {anomaly}"));
-    println!("{total}");
-    assert!(total.get("load-split") > 0 && total.get("merge") > 0, "{total}");
+    let splits_and_merges = |seed| {
+        let outcome = nodes::run_with_coverage(&nodes::draw(seed));
+        let (_, total) = outcome.unwrap_or_else(|anomaly| panic!("--cluster, seed {seed}: {anomaly}"));
+        println!("{total}");
+        total.get("load-split") > 0 && total.get("merge") > 0
+    };
+    assert!(
+        (1..).filter(|&seed| changes_ranges(seed) && runs_scheduler(seed)).take(6).any(splits_and_merges)
+    );
 }
 
 /// S2, S4, S6

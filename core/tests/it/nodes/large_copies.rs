@@ -88,12 +88,12 @@ fn a_rename_has_no_effect_when_its_coordinator_crashes() {
 }
 
 #[test]
-fn a_long_pipeline_of_renames_or_removals_in_one_group_needs_few_syncs() {
+fn a_long_pipeline_of_renames_or_stores_in_one_group_needs_few_syncs() {
     let mut scene = Scene::new(425);
     (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 10));
     let (begun, pairs) = (scene.cluster.now(), "INCR {@0}a, RENAME {@0}a {@0}b, ".repeat(300));
     assert_eq!(scene.ask(0, &format!("{pairs}GET {{@0}}b")), ":1 +OK ".repeat(300) + "1");
-    assert_eq!(scene.ask(0, &("ZREMRANGEBYRANK @0 0 1, ".repeat(300) + "PING")), ":0 ".repeat(300) + "+PONG");
+    assert_eq!(scene.ask(0, &("SUNIONSTORE @0 @0, ".repeat(300) + "PING")), ":0 ".repeat(300) + "+PONG");
     assert!(scene.cluster.now() < begun.plus_millis(1_500));
 }
 
@@ -126,16 +126,21 @@ fn a_write_waits_beyond_its_timeout_and_holds_back_no_later_read() {
     assert_eq!([copier, writer].map(|client| scene.replies(client).unwrap()), [":1", ":1"]);
 }
 
-/// The reader fetches key 2 before the commit. The reply is late, so it borrows key 1 after the commit.
+/// The reader fetches key 1 before the commit, and then waits for a slow write. It borrows the new key after the commit.
 #[test]
 fn a_reader_runs_again_if_the_copy_commits_under_its_lock() {
     let (mut scene, _) = scene();
-    let copier = start_slowly(&mut scene, "RENAME @1 @2");
-    scene.cluster.cut(2, 1, 150);
-    let reader = scene.send(1, "MULTI, EXISTS @1, TYPE @2, EXEC");
-    scene.pass(5);
-    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 0));
-    assert_eq!([copier, reader].map(|client| scene.replies(client).unwrap()), ["+OK", "+OK *2 :0 +zset"]);
+    let copier = start_slowly(&mut scene, "RENAME @1 @0");
+    // The write arrives between the reader's first round of locks, which fails, and its second.
+    scene.cluster.cut(1, 0, 5);
+    let reader = scene.send(0, "MULTI, EXISTS @0, EXISTS @1, GET @2, EXEC");
+    scene.pass(2);
+    slow_disk(&mut scene.cluster, 2, 240);
+    scene.send(2, "SET @2 slow");
+    scene.pass(10);
+    (0..2).for_each(|node| slow_disk(&mut scene.cluster, node, 0));
+    assert_eq!(scene.replies(copier).unwrap(), "+OK");
+    assert_eq!(scene.replies(reader).unwrap(), "+OK *3 :1 :0 slow");
 }
 
 #[test]
@@ -146,7 +151,7 @@ fn copies_in_steps_hold_back_no_command_that_runs_alone() {
     (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
     let copiers = ["a", "b", "c"].map(|key| scene.send(0, &format!("COPY {key} {key}2")));
     scene.pass(1_000);
-    assert!(scene.ask(0, "PINION RESOURCES").starts_with('*'));
+    assert!(scene.ask(0, "PINION SNAPSHOT LIST").starts_with('*'));
     assert!(copiers.into_iter().all(|client| scene.cluster.take_received(client) == Some(Vec::new())));
 }
 
@@ -212,20 +217,19 @@ fn standalone_scene() -> Scene {
 }
 
 #[test]
-fn a_pipelined_command_in_one_group_may_exceed_the_write_limit() {
+fn a_store_or_a_lone_removal_in_one_group_may_exceed_the_write_limit() {
     let mut scene = standalone_scene();
     scene.ask(
         0,
         &format!("ZADD short{}", String::from_iter((0..7_000).map(|number| format!(" {number} {number}")))),
     );
-    for (command, replies) in
-        [("ZUNIONSTORE @0 1 short", ":7000 :7000 :1"), ("ZREMRANGEBYRANK @0 1 4600", ":4600 :2400 :0")]
-    {
-        assert_eq!(
-            scene.ask(0, &format!("SET a 1, {command}, ZCARD @0, EXPIRE @0 1000 NX")),
-            format!("+OK {replies}")
-        );
-    }
+    assert_eq!(scene.ask(0, "SET a 1, ZUNIONSTORE @0 1 short, EXPIRE @0 1000"), "+OK :7000 :1");
+    let client = scene.cluster.connect(0, 0);
+    scene.cluster.send(client, &words(&scene.expand("ZREMRANGEBYRANK @0 1 4600")));
+    scene.pass(2);
+    let later = scene.expand("ZCARD @0, EXPIRE @0 1000 NX, ECHO end-of-replies");
+    scene.cluster.send(client, &Vec::from_iter(later.split(", ").flat_map(words)));
+    assert_eq!(scene.replies(client).unwrap(), ":4600 :2400 :0");
     assert_eq!(scene.ask(0, "ZRANGE @0 0 2, ZMSCORE @0 4600 6999"), "*3 0 4601 4602 *2 $-1 6999");
 }
 

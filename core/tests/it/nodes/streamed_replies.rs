@@ -41,15 +41,18 @@ fn open_replies(scene: &mut Scene, node: usize) -> usize {
     (16..19).filter_map(|group| groups.machine(GroupId(group))).map(|it| it.streamed_replies()).sum()
 }
 
+fn held_bytes(cluster: &Cluster) -> usize {
+    cluster.node(0).unwrap().machines().flat_map(|core| core.conns().iter()).map(|it| it.reply_bytes()).sum()
+}
+
 /// Starts a pipeline on node 0, whose client does not read.
 fn stall(scene: &mut Scene, pipeline: &str) -> ClusterClient {
     let client = scene.send(0, pipeline);
     scene.cluster.set_reading(client, false);
     scene.pass(300);
     assert!(open_replies(scene, 0) + open_replies(scene, 1) > 0, "{pipeline} is not streamed");
-    let node = scene.cluster.node(0).unwrap();
-    node.check();
-    let held: usize = node.machines().flat_map(|core| core.conns().iter()).map(|it| it.reply_bytes()).sum();
+    scene.cluster.node(0).unwrap().check();
+    let held = held_bytes(&scene.cluster);
     assert!(held <= BUDGET_BYTES, "{held} bytes of replies");
     client
 }
@@ -94,6 +97,7 @@ fn each_command_streams_what_it_would_reply_whole() {
     }
 }
 
+/// O1
 #[test]
 fn a_stalled_reply_keeps_its_version_and_no_memtable() {
     let (mut scene, expected) = scene_with_hash();
@@ -101,7 +105,8 @@ fn a_stalled_reply_keeps_its_version_and_no_memtable() {
     fill(&mut scene, "PING", ", HSET @1 # new");
     scene.ask(1, "PINION FLUSH");
     scene.pass(2_000);
-    assert!(groups(&mut scene.cluster, 1).engine().memtable_bytes() < 1 << 20);
+    let cache = groups(&mut scene.cluster, 1).engine().cache();
+    assert!(cache.slab().used_bytes() < cache.metrics().used_bytes + (1 << 20));
     scene.ask(1, "FLUSHALL");
     assert!(resume(&mut scene, client) == expected);
 }
@@ -163,7 +168,7 @@ fn a_client_that_stops_reading_is_disconnected() {
     let (mut scene, _) = scene_with_hash();
     stall(&mut scene, "HGETALL @1");
     let before = connections(&scene);
-    scene.pass(61_000);
+    scene.pass(63_000);
     assert_eq!((connections(&scene), open_replies(&mut scene, 1)), (before - 1, 0));
 }
 
@@ -177,11 +182,58 @@ fn many_clients_share_the_memory_for_replies() {
 }
 
 #[test]
+fn a_crash_repeats_a_reply_that_fits_in_memory() {
+    let (mut scene, expected) = scene_with_hash();
+    scene.cluster.node_mut(0).unwrap().machine_mut(0).set_reply_budgets(&Budgets::fixed(64 << 20));
+    let client = scene.send(0, "HGETALL @1");
+    scene.cluster.set_reading(client, false);
+    assert!(scene.cluster.run_until(MILLIS, |cluster| held_bytes(cluster) > 300_000));
+    scene.cluster.crash(1, Pattern::Nothing);
+    assert!(resume(&mut scene, client) == expected);
+}
+
+#[test]
+fn a_message_waits_for_the_end_of_a_reply() {
+    let mut scene = scene();
+    fill(&mut scene, "RPUSH @1", " %");
+    let expected = whole(&mut scene, "LRANGE @1 0 -1");
+    let client = scene.send(0, "HELLO 3, SUBSCRIBE news");
+    scene.replies(client);
+    scene.cluster.set_reading(client, false);
+    scene
+        .cluster
+        .send(client, &["LRANGE @1 0 -1", "ECHO end-of-replies"].map(|it| words(&scene.expand(it))).concat());
+    scene.pass(300);
+    assert_eq!(scene.ask(0, "PUBLISH news hello"), ":1");
+    scene.cluster.node(0).unwrap().check();
+    let replies = resume(&mut scene, client).replace(&expected, "LIST");
+    assert!(replies.ends_with("LIST >3 message news hello"), "{replies:.500}");
+}
+
+#[test]
+fn a_chunk_above_the_budget_leaves_room_for_short_replies() {
+    let mut scene = scene();
+    let long = "x".repeat(2 * BUDGET_BYTES);
+    assert_eq!(scene.ask(1, &format!("RPUSH @1 {long} {long}, SET @0 short")), ":2 +OK");
+    let client = scene.send(0, "LRANGE @1 0 -1");
+    scene.cluster.set_reading(client, false);
+    scene.pass(300);
+    let retried = |scene: &Scene| {
+        scene.cluster.node(0).unwrap().machines().map(|core| core.counters().transactions).sum::<u64>()
+    };
+    let before = retried(&scene);
+    assert_eq!((scene.ask(0, "GET @0"), retried(&scene)), ("short".to_owned(), before));
+    assert!(resume(&mut scene, client) == format!("*2 {long} {long}"));
+}
+
+#[test]
 #[cfg(debug_assertions)]
 fn bugs_with_streamed_replies_are_caught() {
     for (bug, test) in [
         ("snapshot-overwritten", "a_stalled_reply_keeps_its_version_and_no_memtable"),
         ("streamed-reply-holds-memtables", "a_stalled_reply_keeps_its_version_and_no_memtable"),
+        ("first-chunk-leaves-at-once", "a_crash_repeats_a_reply_that_fits_in_memory"),
+        ("chunks-crowd-out-replies", "a_chunk_above_the_budget_leaves_room_for_short_replies"),
         ("snapshot-excised", "a_reply_outlasts_a_new_leader_and_a_split"),
         ("streamed-reply-repeated", "a_crash_midway_closes_the_connection"),
     ] {

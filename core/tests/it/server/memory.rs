@@ -309,3 +309,28 @@ fn the_longest_string_is_read_within_the_bound() {
     assert_eq!(&end, b"x\r\n");
     check_peak_of(&server, GROUPS_MEMORY_MIB, "GET");
 }
+
+/// O1: the replies take turns, so all are suspended after their first element.
+#[test]
+fn suspended_replies_hold_no_long_element() {
+    const ELEMENT_BYTES: usize = 6 << 20;
+    let scratch = Scratch::new("memory-suspended");
+    let Some(cpus) = super::cpus(1) else { return };
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &format!("{GROUPS_MEMORY_MIB}MiB")]);
+    for element in ["a", "b"].map(|byte| byte.repeat(ELEMENT_BYTES)) {
+        server.connect().ask(&["ZADD", "z", "1", &element]);
+        server.connect().ask(&["RPUSH", "l", &element]);
+    }
+    for request in ["ZRANGE z 0 -1\r\n", "LRANGE l 0 -1\r\n"] {
+        std::thread::scope(|scope| {
+            for mut client in [(); 80].map(|()| connect(&server)) {
+                scope.spawn(move || {
+                    client.write_all(request.as_bytes()).unwrap();
+                    let bytes = 2 * ELEMENT_BYTES as u64;
+                    assert_eq!(std::io::copy(&mut client.take(bytes), &mut std::io::sink()).unwrap(), bytes);
+                });
+            }
+        });
+        check_peak_of(&server, GROUPS_MEMORY_MIB, request);
+    }
+}

@@ -69,6 +69,8 @@ pub struct Intake {
     pub partial_commands: Allowance,
     /// The held input that is being parsed. It is taken out of its connection meanwhile.
     pub parsed_bytes: usize,
+    /// Whether no input follows the request that is being dispatched.
+    is_last_request: bool,
     /// A connection may send this much before it waits for its writes. They then fit well into the
     /// half of the proposal memory within which a core accepts any write.
     pub window_bytes_max: usize,
@@ -92,7 +94,7 @@ impl Intake {
             was_crowded: false,
             partial_commands: Allowance::new(budgets.partial_commands.lease()),
             parsed_bytes: 0,
-
+            is_last_request: false,
             waiting_writer: None,
             window_bytes_max: budgets.proposals.lease().bytes() / 4,
             value_bytes_max,
@@ -217,6 +219,7 @@ fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arguments: &
         let next = connection.parser.next(&bytes[at..], arguments, &limits);
         if let Next::Request { consumed, .. } = &next {
             connection.arrivals.reach(at + consumed);
+            conns.intake.is_last_request = at + consumed == bytes.len();
         }
         match next {
             Next::Request { request, consumed } => match server.dispatch(conn, request) {
@@ -321,6 +324,11 @@ impl Connections {
     /// The length of the held input that is being parsed.
     pub const fn parsed_bytes(&self) -> usize {
         self.intake.parsed_bytes
+    }
+
+    /// Whether the current command has arrived outside a pipeline.
+    pub fn is_lone_command(&self, conn: ConnId) -> bool {
+        self.intake.is_last_request && !self.is_owed(conn)
     }
 
     pub fn begin_portion(&mut self) {

@@ -674,9 +674,14 @@ impl ReplyRouter {
 
     /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.
     pub fn push(&mut self, conn: ConnId, bytes: &[u8]) -> bool {
-        let admitted = !self.streamed.is_midway(conn) && self.admits(conn, bytes.len());
+        let admitted = self.admits(conn, bytes.len());
         if admitted && let Some(connection) = self.conns.get_mut(conn) {
-            connection.out.extend_from_slice(bytes);
+            let out = if self.streamed.is_midway(conn) {
+                &mut connection.ring.withheld
+            } else {
+                &mut connection.out
+            };
+            out.extend_from_slice(bytes);
             self.unsent_bytes += bytes.len();
             self.list(conn);
         }

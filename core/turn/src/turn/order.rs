@@ -166,7 +166,7 @@ impl<O: Owner> Core<O> {
                 return Some(Flow::Wait);
             }
             let is_copy = self.is_copy(action)
-                || matches!(action, Action::Operation(it) if it.as_operation().can_run_in_steps());
+                || matches!(action, Action::Operation(it) if it.as_operation().can_run_in_steps() && !it.as_operation().removes_range());
             let order = self.connections.router.conns.get_mut(conn)?.order.as_mut()?;
             let needs_order = is_strict || is_copy || (is_announcement && order.last_write != Some(label));
             // The handler of EXEC must still find credit.

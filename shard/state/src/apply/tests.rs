@@ -502,9 +502,10 @@ fn a_read_that_waits_sees_one_timestamp() {
                 replica.control(base, 0, &[Control::SafePoint { at: base - 1 }]);
                 replica.flush();
             }
+            assert_eq!(replica.finish_read(waits), expected, "{read:?}");
+            replica.flush();
             let work = replica.apply.tree().metrics().work;
             assert!(work.flushes >= 3 && work.compactions > 0, "{work:?}");
-            assert_eq!(replica.finish_read(waits), expected, "{read:?}");
         }
     }
 }

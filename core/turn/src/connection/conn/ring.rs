@@ -107,6 +107,8 @@ pub struct ReplyRing {
     early: Vec<u8>,
     /// Bytes of `early` that have not left.
     early_live: usize,
+    /// The start of a streamed reply. Once that has left, the pushes that wait for its end.
+    pub(crate) withheld: Vec<u8>,
     /// Bytes of replies that have not come, as far as some are expected.
     awaited_bytes: usize,
     /// Nobody waits for what is owed any more.
@@ -129,7 +131,7 @@ impl ReplyRing {
     /// Bytes of replies that wait for an earlier one.
     #[must_use]
     pub const fn early_bytes(&self) -> usize {
-        self.early_live
+        self.early_live + self.withheld.len()
     }
 
     /// Bytes of replies that have not come, as far as they were [expected](Self::expect).
@@ -340,7 +342,7 @@ impl ReplyRing {
             if entry.len == WAITING { awaited(entry.at) } else { passed(entry.passed()) }
         }
         self.awaited_bytes = 0;
-        self.early = Vec::new();
+        (self.early, self.withheld) = Default::default();
         self.early_live = 0;
         self.sketches = Vec::new();
         (self.sketches_left, self.next_sketch) = (0, 0);

@@ -18,7 +18,7 @@ use super::ReplyRouter;
 
 const PAUSE_MS_MAX: u64 = 5_000;
 /// The host reports a send only when it is complete. So reads also wait while a client could take the last reply at this rate.
-const SLOW_READER_BYTES_PER_MS: usize = 512;
+pub(super) const SLOW_READER_BYTES_PER_MS: usize = 512;
 
 /// The state of one core.
 #[derive(Default)]

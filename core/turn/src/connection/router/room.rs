@@ -125,8 +125,10 @@ impl ReplyRouter {
     fn overdraw(&mut self, conn: ConnId, bytes: usize) -> bool {
         let own_bytes = bytes_of(&self.conns, &self.gatherings, conn) + bytes;
         let is_there = self.conns.get(conn).is_some_and(|connection| !connection.is_gone());
-        // The overflow leaves no room at all, and must not stop clients with short replies.
-        let is_short = self.overflow.is_in_use && own_bytes < LONG_BYTES;
+        // The overflow and oversized chunks leave no room at all, and must not stop clients with short replies.
+        let is_short = (self.overflow.is_in_use
+            || self.has_streamed() && !planted::is("chunks-crowd-out-replies"))
+            && own_bytes < LONG_BYTES;
         let admitted = is_there && (is_short || self.send_buffers.overdraw(conn, own_bytes));
         // Disconnecting other clients does not help a reply that is too large by itself.
         self.pressed |= is_there && !admitted && own_bytes <= self.send_buffers.bytes_max();

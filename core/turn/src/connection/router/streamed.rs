@@ -4,7 +4,7 @@
 //! |---|---|
 //! | only the oldest reply of a connection is fetched | its chunks can leave at once |
 //! | chunks come from the replica that ran the read, even if it no longer leads | only it has the snapshot |
-//! | chunks are fetched ahead of the client while memory is spare | a later failure then costs nothing |
+//! | while memory is spare, chunks are fetched ahead and the first byte waits | a failure then costs nothing |
 //! | a reply that is lost before its first byte counts as a refused read | a member repeats it |
 //! | one that is lost later closes the connection | RESP cannot take back a part of a reply |
 
@@ -19,6 +19,7 @@ use pinion_shard::part::{missing_after, split_bulk_header};
 use pinion_shard::{Reply, ReplyError};
 use pinion_wal::{Mono, planted};
 
+use super::overflow::SLOW_READER_BYTES_PER_MS;
 use super::{Place, ReplyRouter, Waiter};
 use crate::connection::conn::UNSENT_BYTES_MAX;
 
@@ -29,7 +30,7 @@ const AWAITED_CHUNKS_MAX: usize = 2;
 /// A request that has failed is sent again after this pause, until it has failed this often in a row.
 const RETRY_PAUSE_MS: u64 = 100;
 const FAILURES_MAX: u32 = 30;
-/// A client that takes no chunk for this long is disconnected.
+/// A client that takes nothing for this long is disconnected. It has longer for a long send.
 const STALL_MS_MAX: u64 = 60_000;
 
 /// A request for the replica that has a streamed reply.
@@ -57,6 +58,8 @@ struct Streamed {
     read: (u32, u32),
     next: ChunkRequest,
     missing: Missing,
+    /// Whether its first bytes have left.
+    has_begun: bool,
     is_awaiting: bool,
     failures: u32,
     not_before: Mono,
@@ -68,6 +71,8 @@ pub(super) struct StreamedReplies {
     /// A reply moves to the back after each chunk.
     queue: VecDeque<Streamed>,
     opened: u32,
+    /// The size of the last chunk. Long elements make chunks longer than usual.
+    chunk_bytes: usize,
     /// Their replicas have yet to learn that they have ended.
     ended: Vec<ChunkRequest>,
     /// These connections have a part of a reply that cannot be completed.
@@ -83,29 +88,27 @@ impl StreamedReplies {
 
     /// Whether a connection has received only a part of a reply.
     pub fn is_midway(&self, conn: ConnId) -> bool {
-        self.queue.iter().any(|reply| reply.conn == conn && reply.has_begun()) || self.broken.contains(&conn)
+        self.queue.iter().any(|reply| reply.conn == conn && reply.has_begun) || self.broken.contains(&conn)
     }
 
     /// Ends the reply of a read that runs again. Returns whether there was one.
     pub fn revoke(&mut self, flight: u32, waiter: Waiter) -> bool {
-        let at =
-            self.queue.iter().position(|it| it.read.0 == flight && it.client() == waiter && !it.has_begun());
+        let at = self
+            .queue
+            .iter()
+            .position(|it| it.read.0 == flight && it.client() == waiter && it.next.message.offset == Some(0));
         at.and_then(|at| self.queue.remove(at)).inspect(|reply| self.end(reply)).is_some()
     }
 }
 
 impl Streamed {
-    fn has_begun(&self) -> bool {
-        self.next.message.offset > Some(0)
-    }
-
     const fn client(&self) -> Waiter {
         Waiter::Conn { conn: self.conn, place: self.place, command: self.command }
     }
 
     /// Returns `None`, and encodes nothing, if the chunk does not continue the reply.
     fn encode(&mut self, chunk: &[u8], is_last: bool, encoder: &mut Encoder<'_>) -> Option<()> {
-        let header = split_bulk_header(chunk).filter(|_| !self.has_begun());
+        let header = split_bulk_header(chunk).filter(|_| self.next.message.offset == Some(0));
         self.missing = match header.map_or((self.missing, chunk), |(len, rest)| (Missing::Bytes(len), rest)) {
             (Missing::Values(count), parts) => {
                 let count = missing_after(count, parts).filter(|&count| count == 0 || !is_last)?;
@@ -157,6 +160,7 @@ impl ReplyRouter {
             next,
             missing,
             is_awaiting: false,
+            has_begun: false,
             failures: 0,
             not_before,
         });
@@ -173,25 +177,32 @@ impl ReplyRouter {
         };
         match answer {
             Reply::Bulk([chunk @ .., is_last]) => {
-                let (before, protocol) = (connection.out.len(), connection.protocol());
-                connection.out.reserve(chunk.len() + chunk.len() / 8);
-                if reply
-                    .encode(chunk, *is_last > 0, &mut Encoder::new(&mut connection.out, protocol))
-                    .is_none()
-                {
+                let protocol = connection.protocol();
+                let out = if reply.has_begun { &mut connection.out } else { &mut connection.ring.withheld };
+                let before = out.len();
+                out.reserve(chunk.len() + chunk.len() / 8);
+                if reply.encode(chunk, *is_last > 0, &mut Encoder::new(out, protocol)).is_none() {
                     return self.fail_streamed(&reply, ReplyError::Corrupt);
                 }
-                self.unsent_bytes += connection.out.len() - before;
+                let bytes = out.len();
+                (self.unsent_bytes, self.streamed.chunk_bytes, reply.failures) =
+                    (self.unsent_bytes + bytes - before, chunk.len(), 0);
+                if !reply.has_begun
+                    && (!self.may_fetch_ahead(bytes, chunk.len())
+                        || planted::is("first-chunk-leaves-at-once"))
+                {
+                    reply.has_begun = true;
+                    self.release_withheld(reply.conn);
+                }
                 self.list(reply.conn);
-                reply.failures = 0;
                 if *is_last > 0 {
+                    self.release_withheld(reply.conn);
                     return self.complete_streamed(&reply);
                 }
             }
             Reply::Error(error) if !error.retryable() => return self.fail_streamed(&reply, error),
             Reply::Error(error)
-                if reply.failures < FAILURES_MAX
-                    && (reply.has_begun() || error == ReplyError::Overloaded) =>
+                if reply.failures < FAILURES_MAX && (reply.has_begun || error == ReplyError::Overloaded) =>
             {
                 (reply.failures, reply.not_before) =
                     (reply.failures + 1, self.streamed.now.plus_millis(RETRY_PAUSE_MS));
@@ -199,6 +210,12 @@ impl ReplyRouter {
             _ => return self.fail_streamed(&reply, ReplyError::TryAgain),
         }
         self.streamed.queue.push_back(reply);
+    }
+
+    fn release_withheld(&mut self, conn: ConnId) {
+        let Some(connection) = self.conns.get_mut(conn) else { return };
+        let withheld = std::mem::take(&mut connection.ring.withheld);
+        if connection.out.is_empty() { connection.out = withheld } else { connection.out.extend(withheld) }
     }
 
     fn complete_streamed(&mut self, reply: &Streamed) {
@@ -210,7 +227,9 @@ impl ReplyRouter {
     fn fail_streamed(&mut self, reply: &Streamed, error: ReplyError) {
         let (flight, index) = reply.read;
         self.streamed.end(reply);
-        if reply.has_begun() && !planted::is("streamed-reply-repeated") {
+        self.unsent_bytes -=
+            self.conns.get_mut(reply.conn).map_or(0, |it| std::mem::take(&mut it.ring.withheld).len());
+        if reply.has_begun && !planted::is("streamed-reply-repeated") {
             self.flights.release(flight);
             self.streamed.broken.push(reply.conn);
         } else if error == ReplyError::TryAgain
@@ -248,7 +267,13 @@ impl ReplyRouter {
                 self.complete_streamed(&reply);
                 continue;
             };
-            if connection.unsent_bytes > 0 && now >= connection.taken_at.plus_millis(STALL_MS_MAX) {
+            if connection.unsent_bytes > 0
+                && now
+                    >= connection.taken_at.plus_millis(
+                        STALL_MS_MAX + (connection.unsent_bytes / SLOW_READER_BYTES_PER_MS) as u64,
+                    )
+            {
+                self.counters.clients_cut += 1;
                 self.streamed.broken.push(reply.conn);
             }
             let (group, untaken_bytes) =
@@ -269,16 +294,21 @@ impl ReplyRouter {
         (requests, std::mem::take(&mut self.streamed.broken))
     }
 
+    /// Whether replies would still use less than a quarter of their memory after further `bytes`.
+    fn may_fetch_ahead(&self, untaken_bytes: usize, bytes: usize) -> bool {
+        untaken_bytes < READ_BYTES_MAX && self.spare_bytes() >= self.unsent_bytes + 2 * bytes
+    }
+
     fn has_room_for_chunk(&mut self, untaken_bytes: usize, awaited_chunks: usize) -> bool {
-        // The room of one further chunk stays free for other replies.
-        let bytes = (awaited_chunks + 2) * REPLY_CHUNK_BYTES;
-        if untaken_bytes > 0 && (untaken_bytes >= READ_BYTES_MAX || self.spare_bytes() < bytes) {
+        let bytes = (awaited_chunks + 1) * self.streamed.chunk_bytes.max(REPLY_CHUNK_BYTES);
+        if untaken_bytes > 0 && !self.may_fetch_ahead(untaken_bytes, bytes) {
             return false;
         }
-        // Replies that wait for streamed ones may have filled the budget.
-        let has_room = self.send_buffers.reach(self.unsent_bytes + bytes)
+        // A quarter stays free for other replies. Those that wait for streamed ones may have filled the budget.
+        let has_room = self.send_buffers.reach((self.unsent_bytes + bytes) / 3 * 4)
             || awaited_chunks == 0
-                && self.conns.iter().map(|it| it.unsent_bytes + it.out.len()).sum::<usize>() < bytes;
+                && self.conns.iter().map(|it| it.unsent_bytes + it.out.len()).sum::<usize>()
+                    < 2 * REPLY_CHUNK_BYTES;
         self.pressed |= !has_room;
         has_room
     }

@@ -393,11 +393,12 @@ fn a_waiting_hash_read_survives_compaction_of_its_versions() {
         replica.control(base, 0, &[Control::SafePoint { at: base - 1 }]);
         replica.flush();
     }
-    assert_eq!(replica.apply.tree().metrics().level_rows.iter().sum::<u64>(), 0, "the rows were dropped");
     assert_eq!(
         replica.finish_read(waiting.expect_err("its rows are on the disk")),
         OwnedReply::Bulk(b"v".to_vec())
     );
+    replica.flush();
+    assert_eq!(replica.apply.tree().metrics().level_rows.iter().sum::<u64>(), 0, "the rows were dropped");
 }
 
 #[test]

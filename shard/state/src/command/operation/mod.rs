@@ -235,6 +235,13 @@ impl<'a> Operation<'a> {
         attempt::Attempt::of(*self).map(|attempt| attempt.encode())
     }
 
+    /// Whether it is a ZREMRANGEBY command.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn removes_range(&self) -> bool {
+        self.0.starts_with(&sorted_set::ZRemRange::OPCODE)
+    }
+
     /// Whether a session can run it on any number of elements.
     #[doc(hidden)]
     #[must_use]

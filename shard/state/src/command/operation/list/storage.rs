@@ -73,6 +73,8 @@ impl<F: FnMut(&mut Tx, usize, &[u8]) -> Done<bool>> Visitor<F> {
         loop {
             let leaf = tree.leaf(tx, &path).await?;
             self.chunk(tx, &leaf, self.wanted.start - std::mem::take(&mut skipped))?;
+            // A streamed reply may be suspended below for long.
+            drop(leaf);
             if self.wanted.is_empty() || !tree.advance(tx, &mut path, self.from).await? {
                 return Ok(());
             }

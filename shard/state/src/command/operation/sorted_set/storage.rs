@@ -177,6 +177,12 @@ impl<'k> SortedSet<'k> {
     /// The score and the member with a rank below `len`. Calling it for consecutive ranks, in either
     /// direction, is the way to iterate.
     pub async fn at(&mut self, tx: &mut Tx, rank: u64) -> Done<(f64, &[u8])> {
+        // A streamed reply may be suspended here for long.
+        if tx.is_streamed()
+            && let Body::Large(large) = &mut self.body
+        {
+            large.long_member = Vec::new();
+        }
         tx.pace().await?;
         let Large { members, index, long_member, .. } = match &mut self.body {
             Body::Inline(page) => return split_sort_key(page.item(rank as usize)).ok_or_else(inconsistent),
