@@ -20,7 +20,11 @@ fn scene() -> Scene {
     cluster.run_until(MILLIS, |_| false);
     let keys = [0, 1, 2].map(|node| keys_led(&mut cluster, node).remove(0));
     (0..3).for_each(|node| groups(&mut cluster, node).stream_replies_above(1_000));
-    cluster.node_mut(0).unwrap().machine_mut(0).set_reply_budgets(&Budgets::fixed(BUDGET_BYTES as u64));
+    cluster
+        .node_mut(0)
+        .expect("the node runs")
+        .machine_mut(0)
+        .set_reply_budgets(&Budgets::fixed(BUDGET_BYTES as u64));
     Scene::of(cluster, keys)
 }
 
@@ -33,7 +37,11 @@ fn fill(scene: &mut Scene, command: &str, element: &str) {
 
 /// A MULTI block builds its reply whole.
 fn whole(scene: &mut Scene, read: &str) -> String {
-    scene.ask(2, &format!("MULTI, {read}, EXEC")).strip_prefix("+OK *1 ").unwrap().to_owned()
+    scene
+        .ask(2, &format!("MULTI, {read}, EXEC"))
+        .strip_prefix("+OK *1 ")
+        .expect("the block has one reply")
+        .to_owned()
 }
 
 fn open_replies(scene: &mut Scene, node: usize) -> usize {
@@ -42,7 +50,13 @@ fn open_replies(scene: &mut Scene, node: usize) -> usize {
 }
 
 fn held_bytes(cluster: &Cluster) -> usize {
-    cluster.node(0).unwrap().machines().flat_map(|core| core.conns().iter()).map(|it| it.reply_bytes()).sum()
+    cluster
+        .node(0)
+        .expect("the node runs")
+        .machines()
+        .flat_map(|core| core.conns().iter())
+        .map(|it| it.reply_bytes())
+        .sum()
 }
 
 /// Starts a pipeline on node 0, whose client does not read.
@@ -51,7 +65,7 @@ fn stall(scene: &mut Scene, pipeline: &str) -> ClusterClient {
     scene.cluster.set_reading(client, false);
     scene.pass(300);
     assert!(open_replies(scene, 0) + open_replies(scene, 1) > 0, "{pipeline} is not streamed");
-    scene.cluster.node(0).unwrap().check();
+    scene.cluster.node(0).expect("the node runs").check();
     let held = held_bytes(&scene.cluster);
     assert!(held <= BUDGET_BYTES, "{held} bytes of replies");
     client
@@ -59,7 +73,7 @@ fn stall(scene: &mut Scene, pipeline: &str) -> ClusterClient {
 
 fn resume(scene: &mut Scene, client: ClusterClient) -> String {
     scene.cluster.set_reading(client, true);
-    scene.replies(client).unwrap()
+    scene.replies(client).expect("the node runs")
 }
 
 /// Key 1 is a hash. Also returns the reply to HGETALL.
@@ -71,7 +85,7 @@ fn scene_with_hash() -> (Scene, String) {
 }
 
 fn connections(scene: &Scene) -> usize {
-    scene.cluster.node(0).unwrap().machines().map(|core| core.conns().len()).sum()
+    scene.cluster.node(0).expect("the node runs").machines().map(|core| core.conns().len()).sum()
 }
 
 #[test]
