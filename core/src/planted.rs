@@ -43,6 +43,10 @@
 //! | `stuck-reads-block-others` | a few unanswered reads keep new connections and readers of long values waiting |
 //! | `short-reads-wait-for-room` | small transactions wait while the replies of other clients fill the memory |
 //! | `chunks-crowd-out-replies` | short replies are refused while long chunks fill the memory |
+//! | `discarded-reply-stays-open` | a replica keeps the snapshot of a streamed reply that a retry has replaced |
+//! | `reply-suspended-within-element` | a suspended XRANGE holds an entry outside the memory budget |
+//! | `streamed-reply-blocks-pipeline` | a client that sends before it reads deadlocks behind a streamed reply |
+//! | `long-request-batched` | a large write in an ordered pipeline gets the lower limit of a transaction |
 //! | `first-chunk-leaves-at-once` | a failover breaks off a streamed reply that would have fit in memory |
 //! | `steps-share-a-lane` | snapshot commands wait behind commands in steps |
 //! | `streamed-reply-repeated` | a read runs again although a part of its reply has left |

@@ -27,7 +27,8 @@ use super::task::{self, Call};
 use super::{Caller, Scripts};
 
 /// A script that exceeds one of these bounds starts again in a session of its own. There it holds no
-/// locks of other jobs, and it can be killed. A core runs one such session at a time.
+/// locks of other jobs, and it can be killed. A core runs one such session at a time, and another for
+/// a script that flushes.
 const SHARED_MILLIS_MAX: u64 = 1_000;
 const SHARED_STEPS_MAX: u64 = 4_000_000;
 const SHARED_BYTES_MAX: usize = 32 << 20;

@@ -207,7 +207,7 @@ impl Table {
         let Some(first) = meta.index.seek(key) else { return Look::Absent };
         for number in first..meta.index.len() {
             let Some(block) = meta.blocks[number].used() else {
-                // `get_from` needs both next: 0.25 us of a cold read.
+                // `get_from` needs both next.
                 meta.index.prefetch_handle(number);
                 prefetch(Rc::as_ptr(self.partition(&meta)).cast());
                 return Look::Wait(Some(MissingBlock { meta: meta.clone(), number }));

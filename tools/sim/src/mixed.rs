@@ -94,6 +94,9 @@ pub fn run(seed: u64) -> Result<Report, String> {
     report.counts.join(&run.reshaper.counts());
     report.counts.add("seeds", 1);
     report.counts.add("snapshots", scene.patient.cluster.snapshots());
+    let replicas =
+        scene.patient.cluster.running_cores().flat_map(|core| core.ids().filter_map(|id| core.machine(id)));
+    report.counts.add("streamed_replies", replicas.map(|it| it.streamed_replies_total()).sum());
     report.hash = scene.patient.cluster.event_hash();
     Ok(report)
 }

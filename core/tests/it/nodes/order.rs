@@ -3,6 +3,7 @@
 use pinion_command::protocol::resp::reply::Value;
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
+use super::transactions::Scene;
 use super::*;
 
 pub fn send(cluster: &mut Cluster, client: ClusterClient, commands: &str) {
@@ -228,4 +229,30 @@ fn bugs_in_the_order_are_caught() {
         "failed-write-announced",
         &["nodes::order::an_announcement_is_refused_after_a_failed_write_until_the_pipeline_ends"],
     );
+}
+
+/// A job would have the write limit of a transaction.
+#[test]
+fn a_long_request_does_not_run_as_a_job() {
+    let mut options = NodeOptions { request_timeout_ms: 10_000, ..NodeOptions::small(1, 3, seed(432)) };
+    (options.shard, options.rows) = Default::default();
+    options.world.receive_bytes_max = 1 << 30;
+    let mut scene = Scene::of(Cluster::start(vec![options; 3]), Default::default());
+    scene.pass(MILLIS);
+    let mut jobs_with = |middle: &str| {
+        let jobs = |scene: &Scene| {
+            scene.cluster.node(0).unwrap().machines().map(|it| it.counters().transactions).sum::<u64>()
+        };
+        let before = jobs(&scene);
+        let pipeline = format!("DEL a, RPUSH b 1, {middle}, ECHO {}", "x".repeat(10_000));
+        assert!(!scene.ask(0, &pipeline).contains('-'));
+        jobs(&scene) - before
+    };
+    let add = |members| format!("SADD {}{}", "k".repeat(10_000), " m".repeat(members));
+    let block = |members| format!("MULTI, {0}, {0}, EXEC", add(members));
+    for [small, large] in
+        [[1_000, 100_000].map(|count| format!("LPOP b {count}")), [9, 900].map(add), [9, 500].map(block)]
+    {
+        assert_eq!([jobs_with(&small), jobs_with(&large)], [2, 1], "{small:.20}");
+    }
 }

@@ -165,6 +165,64 @@ fn a_crash_before_the_first_byte_repeats_the_read() {
     assert!(resume(&mut scene, client) == format!("{first} {expected}"));
 }
 
+/// The first reply is lost. So the second read is repeated too, whether it has been answered or not.
+#[test]
+fn replies_that_a_retry_replaces_end_at_their_replica() {
+    let mut scene = scene();
+    let long = "x".repeat(9);
+    scene.ask(1, &format!("HSET @1{}", String::from_iter((0..300).map(|field| format!(" {field} {long}")))));
+    let expected = whole(&mut scene, "HVALS @1");
+    scene.cluster.node_mut(0).unwrap().machine_mut(0).set_reply_budgets(&Budgets::fixed(1 << 30));
+    let halt_disks = |scene: &mut Scene, after| {
+        (0..3).for_each(|node| scene.cluster.node_mut(node).unwrap().disk_mut().unwrap().halt_after(after));
+    };
+    // After a write, the second read waits for the disks.
+    for (between, reply) in [("PING", "+PONG"), ("SET {@1}other 1", "+OK")] {
+        // A short reply lets the connection have several reads in flight.
+        let client = scene.send(0, "HSET {@1}short a b, HVALS {@1}short");
+        scene.replies(client);
+        halt_disks(&mut scene, Some(0));
+        let pipeline = ["HVALS @1", between, "HVALS @1", "ECHO end-of-replies"];
+        scene.cluster.send(client, &pipeline.map(|it| words(&scene.expand(it))).concat());
+        while open_replies(&mut scene, 1) == 0 {
+            scene.cluster.step();
+        }
+        let groups = groups(&mut scene.cluster, 1);
+        (16..19).filter_map(|group| groups.machine(GroupId(group))).for_each(|it| it.end_streamed_replies());
+        scene.pass(50);
+        halt_disks(&mut scene, None);
+        assert!(resume(&mut scene, client) == format!("{expected} {reply} {expected}"));
+        scene.pass(10);
+        assert_eq!(open_replies(&mut scene, 1), 0);
+    }
+}
+
+#[test]
+fn a_reply_whose_origin_has_crashed_expires() {
+    let (mut scene, _) = scene_with_hash();
+    stall(&mut scene, "HGETALL @1");
+    scene.cluster.crash(0, Pattern::Nothing);
+    for (minutes, open) in [(14, 1), (2, 0)] {
+        scene.pass(minutes * 60_000);
+        scene.ask(1, "HSET @1 1 new, PINION FLUSH");
+        scene.pass(1_000);
+        assert_eq!(open_replies(&mut scene, 1), open);
+    }
+}
+
+/// The reply exceeds what the core fetches ahead.
+#[test]
+fn a_client_may_send_a_long_pipeline_before_it_reads() {
+    let mut scene = scene();
+    scene.cluster.node_mut(0).unwrap().machine_mut(0).set_reply_budgets(&Budgets::fixed(16 << 20));
+    assert_eq!(scene.ask(1, "SETRANGE @1 5200000 x"), ":5200001");
+    let client = scene.send(0, &format!("GET @1, DEL @1, SET @0 {}", "x".repeat(4 << 20)));
+    scene.cluster.set_reading(client, false);
+    scene.pass(5_000);
+    assert_eq!(scene.ask(1, "EXISTS @1"), ":0");
+    assert!(resume(&mut scene, client) == "\0".repeat(5_200_000) + "x :1 +OK");
+}
+
 #[test]
 fn a_crash_midway_closes_the_connection() {
     let (mut scene, _) = scene_with_hash();
@@ -248,6 +306,8 @@ fn bugs_with_streamed_replies_are_caught() {
         ("streamed-reply-holds-memtables", "a_stalled_reply_keeps_its_version_and_no_memtable"),
         ("first-chunk-leaves-at-once", "a_crash_repeats_a_reply_that_fits_in_memory"),
         ("chunks-crowd-out-replies", "a_chunk_above_the_budget_leaves_room_for_short_replies"),
+        ("discarded-reply-stays-open", "replies_that_a_retry_replaces_end_at_their_replica"),
+        ("streamed-reply-blocks-pipeline", "a_client_may_send_a_long_pipeline_before_it_reads"),
         ("snapshot-excised", "a_reply_outlasts_a_new_leader_and_a_split"),
         ("streamed-reply-repeated", "a_crash_midway_closes_the_connection"),
     ] {

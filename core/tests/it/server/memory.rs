@@ -320,8 +320,10 @@ fn suspended_replies_hold_no_long_element() {
     for element in ["a", "b"].map(|byte| byte.repeat(ELEMENT_BYTES)) {
         server.connect().ask(&["ZADD", "z", "1", &element]);
         server.connect().ask(&["RPUSH", "l", &element]);
+        let fields = vec![&element[..ELEMENT_BYTES / 256]; 256];
+        server.connect().ask(&[&["XADD", "s", "*"], &fields[..]].concat());
     }
-    for request in ["ZRANGE z 0 -1\r\n", "LRANGE l 0 -1\r\n"] {
+    for request in ["ZRANGE z 0 -1\r\n", "LRANGE l 0 -1\r\n", "XRANGE s - +\r\n"] {
         std::thread::scope(|scope| {
             for mut client in [(); 80].map(|()| connect(&server)) {
                 scope.spawn(move || {

@@ -108,12 +108,12 @@ impl<O: Owner> Core<O> {
     /// Lets a command of one group come back as a job if it is large. Later commands must then wait for its reply.
     #[inline]
     pub(super) fn begin_attempt(&mut self, conn: ConnId, operation: &OperationBuf) -> Option<OperationBuf> {
-        let attempt =
-            operation.as_operation().as_attempt().filter(|_| self.level() >= Level::LONG_MEMBERS)?;
         // Pipelines often trim small sorted sets, and would pay a sync for each.
         if operation.as_operation().removes_range() && !self.connections.is_lone_command(conn) {
             return None;
         }
+        let attempt =
+            operation.as_operation().as_attempt().filter(|_| self.level() >= Level::LONG_MEMBERS)?;
         let connection = self.connections.router.conns.get_mut(conn)?;
         connection.fence = Some(Fence::default());
         // The rest of a long pipeline runs as jobs, so that it does not wait for a sync at every attempt.

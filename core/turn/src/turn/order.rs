@@ -39,6 +39,11 @@ const BATCH_CREDIT: u8 = 64;
 /// A pipeline is long if this many commands, or this many further bytes, are waiting.
 const LONG_COMMANDS: usize = 8;
 const LONG_BYTES: usize = 4 << 10;
+/// A command that may write more takes the plain path, whose write limit is higher than that of a job.
+const BATCHED_BYTES_MAX: usize = 8 << 20;
+/// For that estimate: the bytes of a row besides its key, and the growth of a payload that is restored.
+const ROW_BYTES: usize = 256;
+const PAYLOAD_GROWTH: usize = 256;
 /// About the bytes that RESP adds to an argument.
 const FRAMING_BYTES: usize = 8;
 
@@ -125,6 +130,18 @@ fn request_bytes(request: &Request<'_>) -> usize {
     request.args(0).map(|argument| argument.len() + FRAMING_BYTES).sum()
 }
 
+/// Estimates what a request writes, as far as its arguments show that. Each row of a collection repeats its key.
+fn written_bytes(command: CommandId, request: &Request<'_>) -> usize {
+    let count = || str::from_utf8(request.get(request.len() - 1)?).ok()?.parse::<u32>().ok();
+    let rows = match command.spec().name {
+        _ if planted::is("long-request-batched") => return 0,
+        "restore" => return request_bytes(request) * PAYLOAD_GROWTH,
+        name if request.len() > 2 && name.contains("pop") => count().unwrap_or(1) as usize,
+        _ => request.len(),
+    };
+    request_bytes(request) + rows * (request.get(1).map_or(0, <[u8]>::len) + ROW_BYTES)
+}
+
 impl<O: Owner> Core<O> {
     /// Delays, refuses or batches a command. Returns `None` if it may take its usual path.
     #[inline(never)]
@@ -150,6 +167,12 @@ impl<O: Owner> Core<O> {
                 let bytes = request_bytes(request);
                 let is_long = held_bytes > (LONG_COMMANDS * bytes).min(bytes + LONG_BYTES);
                 order.batch_credit = if is_long { BATCH_CREDIT } else { 0 };
+            }
+            if order.batch_credit > 0 && written_bytes(command, request) > BATCHED_BYTES_MAX {
+                order.batch_credit = 0;
+                if !connection.ring.is_empty() {
+                    return Some(Flow::Wait);
+                }
             }
             if is_announcement && is_refused(&order.failed, label) {
                 if is_exec {
@@ -199,12 +222,16 @@ impl<O: Owner> Core<O> {
     }
 
     /// Whether a block of one group joins those jobs. One that publishes may have no keys, and would overtake them.
-    /// One that copies elements stays out too, because a job has a lower write limit.
+    /// One that copies elements or writes much stays out too, because a job has a lower write limit.
     fn is_batched_block(&self, conn: ConnId, block: &Transaction) -> bool {
         let stays_out = |command: CommandId| command.spec().name.ends_with("publish") || copies(command);
+        let room_after = |room: usize, request: Request<'_>| {
+            let command = lookup(request.name()).filter(|command| !stays_out(*command))?;
+            room.checked_sub(written_bytes(command, &request))
+        };
         self.is_batching(conn)
             && !self.needs_coordinator(block)
-            && !block.requests().any(|request| lookup(request.name()).is_some_and(stays_out))
+            && block.requests().try_fold(BATCHED_BYTES_MAX, room_after).is_some()
     }
 
     pub(super) fn runs_as_job(&self, conn: ConnId, block: &Transaction) -> bool {

@@ -124,7 +124,14 @@ impl Apply {
         self.store.streamed.open.borrow().len()
     }
 
-    /// Ends them.
+    /// The number of replies that this replica has streamed since it was opened.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn streamed_replies_total(&self) -> u64 {
+        self.store.streamed.opened.get()
+    }
+
+    /// Ends all streamed replies.
     #[doc(hidden)]
     pub fn end_streamed_replies(&self) {
         self.store.streamed.open.take();

@@ -93,10 +93,12 @@ impl ReplyRouter {
             }
             return true;
         }
+        let link = self.flights.link_of(flight);
         if !self.flights.screen(flight, index, waiter, reply) {
             return self.lacks_room_for_read(flight, waiter, reply) && self.rerun_read(flight, index, waiter);
         }
         self.note_retry(waiter);
+        self.streamed.discard(link, reply);
         let len = match (reply, waiter) {
             (Reply::Array(len), _) => len,
             (Reply::Page { count, .. }, Waiter::Part { gathering, .. })

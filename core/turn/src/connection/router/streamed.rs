@@ -8,6 +8,7 @@
 //! | a reply that is lost before its first byte counts as a refused read | a member repeats it |
 //! | one that is lost later closes the connection | RESP cannot take back a part of a reply |
 
+use std::cell::OnceCell;
 use std::collections::VecDeque;
 
 use pinion_command::command::{CommandId, encode};
@@ -16,7 +17,7 @@ use pinion_host::ConnId;
 use pinion_shard::limits::{READ_BYTES_MAX, REPLY_CHUNK_BYTES};
 use pinion_shard::operation::transaction::{NextChunk, Nothing};
 use pinion_shard::part::{missing_after, split_bulk_header};
-use pinion_shard::{Reply, ReplyError};
+use pinion_shard::{Displaced, Reply, ReplyError};
 use pinion_wal::{Mono, planted};
 
 use super::overflow::SLOW_READER_BYTES_PER_MS;
@@ -84,6 +85,17 @@ pub(super) struct StreamedReplies {
 impl StreamedReplies {
     fn end(&mut self, Streamed { next, .. }: &Streamed) {
         self.ended.push(ChunkRequest { message: NextChunk { offset: None, ..next.message }, ..*next });
+    }
+
+    /// Ends the reply that `handle` stands for, if it stands for one. A retry has replaced its read.
+    pub fn discard(&mut self, link: Option<usize>, handle: Reply<'_>) {
+        if let Some(NextChunk { group, id, .. }) =
+            Displaced::of(handle).and_then(|it| it.operation.as_next_chunk())
+            && !planted::is("discarded-reply-stays-open")
+        {
+            let message = NextChunk { group, id, offset: None, nothing: Nothing::default() };
+            self.ended.push(ChunkRequest { link, message, waiter: Waiter::Discarded });
+        }
     }
 
     /// Whether a connection has received only a part of a reply.
@@ -260,6 +272,7 @@ impl ReplyRouter {
         let (queue, mut requests) = (std::mem::take(&mut self.streamed.queue), Vec::new());
         let mut awaited =
             Vec::from_iter(queue.iter().filter(|it| it.is_awaiting).map(|it| it.next.message.group));
+        let all_untaken_bytes = OnceCell::new();
         for mut reply in queue {
             let Some(connection) =
                 self.conns.get(reply.conn).filter(|it| !it.is_gone() && !it.ring.is_muted(reply.place))
@@ -276,13 +289,16 @@ impl ReplyRouter {
                 self.counters.clients_cut += 1;
                 self.streamed.broken.push(reply.conn);
             }
+            // Many clients send a whole pipeline before they read.
+            let excused_bytes =
+                if planted::is("streamed-reply-blocks-pipeline") { 0 } else { connection.excused_bytes };
             let (group, untaken_bytes) =
-                (reply.next.message.group, connection.unsent_bytes + connection.out.len());
+                (reply.next.message.group, connection.unsent_bytes - excused_bytes + connection.out.len());
             if !reply.is_awaiting
                 && reply.not_before <= now
                 && connection.ring.first_place() == reply.place
                 && awaited.iter().filter(|&&other| other == group).count() < AWAITED_CHUNKS_MAX
-                && self.has_room_for_chunk(untaken_bytes, awaited.len())
+                && self.has_room_for_chunk(untaken_bytes, awaited.len(), &all_untaken_bytes)
             {
                 reply.is_awaiting = true;
                 awaited.push(group);
@@ -299,7 +315,12 @@ impl ReplyRouter {
         untaken_bytes < READ_BYTES_MAX && self.spare_bytes() >= self.unsent_bytes + 2 * bytes
     }
 
-    fn has_room_for_chunk(&mut self, untaken_bytes: usize, awaited_chunks: usize) -> bool {
+    fn has_room_for_chunk(
+        &mut self,
+        untaken_bytes: usize,
+        awaited_chunks: usize,
+        all_untaken_bytes: &OnceCell<usize>,
+    ) -> bool {
         let bytes = (awaited_chunks + 1) * self.streamed.chunk_bytes.max(REPLY_CHUNK_BYTES);
         if untaken_bytes > 0 && !self.may_fetch_ahead(untaken_bytes, bytes) {
             return false;
@@ -307,7 +328,8 @@ impl ReplyRouter {
         // A quarter stays free for other replies. Those that wait for streamed ones may have filled the budget.
         let has_room = self.send_buffers.reach((self.unsent_bytes + bytes) / 3 * 4)
             || awaited_chunks == 0
-                && self.conns.iter().map(|it| it.unsent_bytes + it.out.len()).sum::<usize>()
+                && *all_untaken_bytes
+                    .get_or_init(|| self.conns.iter().map(|it| it.unsent_bytes + it.out.len()).sum())
                     < 2 * REPLY_CHUNK_BYTES;
         self.pressed |= !has_room;
         has_room

@@ -78,6 +78,17 @@ impl Tx {
         self.pace().await
     }
 
+    /// Like [`Tx::pace`], but ends no chunk. A suspended program would keep the element in memory.
+    pub async fn pace_within_element(&mut self) -> Done {
+        if planted::is("reply-suspended-within-element") {
+            return self.pace().await;
+        }
+        if self.count_row()? {
+            self.context.spawner.pace().await;
+        }
+        Ok(())
+    }
+
     #[inline]
     pub(super) const fn has_chunk(&self) -> bool {
         self.is_streamed() && self.reply.len() >= REPLY_CHUNK_BYTES

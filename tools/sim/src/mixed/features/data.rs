@@ -7,6 +7,8 @@ use crate::mixed::faults::Fault;
 const DATABASE_PAIRS: u64 = 7;
 /// A collection of this many long elements is not stored inline.
 const ELEMENTS: u64 = 140;
+/// A read of this many runs in a task, which can stream its reply.
+const STREAMED_ELEMENTS: u64 = 270;
 
 fn list(count: u64, item: impl Fn(u64) -> String) -> String {
     Vec::from_iter((0..count).map(item)).join(" ")
@@ -78,7 +80,8 @@ pub(super) async fn collections(world: &World, round: u64) -> Outcome {
         let nodes = (0..cluster.count()).filter_map(|node| cluster.node(node));
         nodes.flat_map(|node| node.machines()).for_each(|core| core.use_small_steps());
     }
-    if world.draw(..2) == 0 {
+    let elements = if world.draw(..2) == 0 { STREAMED_ELEMENTS } else { ELEMENTS };
+    if elements == STREAMED_ELEMENTS {
         // These replies have one chunk, so no fault can break them off midway.
         let cluster = &mut world.scene().patient.cluster;
         for node in 0..cluster.count() {
@@ -96,16 +99,21 @@ pub(super) async fn collections(world: &World, round: u64) -> Outcome {
         _ => ("HSET", format!("COPY {second} {third}"), "HVALS KEY"),
     };
     let element = |number: u64| format!("{:032}", if add == "HSET" { round } else { number });
-    let arguments = list(ELEMENTS, |number| match add {
+    let arguments = list(elements, |number| match add {
         "ZADD" | "HSET" => format!("{number} {}", element(number)),
         _ => element(number),
     });
     let mut client = world.connect()?;
-    client.expect(&format!("{add} {first} {arguments}"), &ELEMENTS.to_string()).await?;
+    client.expect(&format!("{add} {first} {arguments}"), &elements.to_string()).await?;
     world.pause(300).await;
     client.call(&format!("RENAME {first} {second}; {store}")).await?;
-    world.add_fact(read.replace("KEY", &third), format!("[{}]", list(ELEMENTS, element)));
-    client.expect(&format!("DEL {first} {second}; RPUSH {second} new"), "1; 1").await?;
+    let all = format!("[{}]", list(elements, element));
+    world.add_fact(read.replace("KEY", &third), &all);
+    // The read must not see the DEL after it, even if it is repeated.
+    let read = if add == "SADD" { "SORT KEY ALPHA" } else { read }.replace("KEY", &second);
+    client
+        .expect(&format!("{read}; DEL {first} {second}; RPUSH {second} new"), &format!("{all}; 1; 1"))
+        .await?;
     world.add_fact(format!("EXISTS {first}; LRANGE {second} 0 -1"), "0; [new]");
     Ok(())
 }

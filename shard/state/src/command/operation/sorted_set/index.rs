@@ -360,6 +360,11 @@ impl Index {
         Ok(self.path[self.height].page.item(index))
     }
 
+    /// The same, if its leaf is loaded.
+    pub fn loaded_key_at(&self, rank: u64) -> Option<&[u8]> {
+        self.index_in_leaf(rank).map(|index| self.path[self.height].page.item(index))
+    }
+
     /// Records that the leaf at the end of the path has gained or lost a key.
     fn count_change(&mut self, delta: i64) {
         self.path[self.height].is_page_changed = true;
@@ -402,11 +407,16 @@ impl Index {
     /// Removes a key that is in the index.
     pub async fn remove(&mut self, tx: &mut Tx, key: &[u8]) -> Done {
         let index = self.seek_key(tx, key, false).await?;
-        let leaf = &mut self.path[self.height].page;
+        let leaf = &self.path[self.height].page;
         if index == leaf.len() || leaf.item(index) != key {
             return Err(inconsistent());
         }
-        leaf.remove(index);
+        self.remove_loaded(tx, self.leaf_rank + index as u64).await
+    }
+
+    /// Removes the key with a rank whose leaf is loaded.
+    pub async fn remove_loaded(&mut self, tx: &mut Tx, rank: u64) -> Done {
+        self.path[self.height].page.remove((rank - self.leaf_rank) as usize);
         self.count_change(-1);
         while self.path.len() > 1
             && let Some(empty) = self.path.pop_if(|node| node.page.len() == 0)

@@ -223,6 +223,21 @@ impl<'k> SortedSet<'k> {
         // Removing a long member costs far less than writing it again.
         let is_heavy = matches!(&self.body, Body::Large(large) if large.members.bytes > len * (SCORE_BYTES + PREFIX_BYTES) as u64);
         let rebuilds = removed == len || !is_heavy && removed >= REBUILD_REMOVED_MIN.max(2 * (len - removed));
+        // A pop needs no list of changes.
+        if let Body::Large(large) = &mut self.body
+            && removed == 1
+            && !rebuilds
+            && let Some(key) =
+                large.index.loaded_key_at(ranks.start).filter(|key| !is_long(&key[SCORE_BYTES..]))
+        {
+            // It counts the same work as the general path, because limits decide logged results.
+            for _ in 0..3 {
+                tx.pace().await?;
+            }
+            tx.pace_member(&key[SCORE_BYTES..]).await?;
+            large.members.delete_entry(tx, &Name::stored(&key[SCORE_BYTES..]), SCORE_BYTES)?;
+            return large.index.remove_loaded(tx, ranks.start).await;
+        }
         // A new generation may reuse the rows of the old one, so all members are read first.
         let (mut entries, mut held) = (tx.gradual::<Vec<_>>(), Held::default());
         for rank in if rebuilds { (0..ranks.start).chain(ranks.end..len) } else { ranks.chain(0..0) } {

@@ -30,7 +30,7 @@ pub(super) async fn reply_entry(tx: &mut Tx, stream: &Stream<'_>, entry: Entry) 
     tx.reply(Part::Array(fields.count()))?;
     for (index, field) in fields.iter().enumerate() {
         if index % 64 == 63 {
-            tx.pace().await?;
+            tx.pace_within_element().await?;
         }
         tx.reply(Part::Bulk(field))?;
     }
