@@ -41,6 +41,8 @@ pub mod acl {
 pub mod admin {
     pub use pinion_host::observe::board::{Board, Health};
     pub use pinion_host::observe::figures::{BOUNDS_MICROS, CommandFigures, CoreFigures, Distribution};
+    #[doc(hidden)]
+    pub use pinion_node::admin::health_metrics;
     pub use pinion_node::admin::{Process, WAIT, metrics};
     pub use pinion_turn::turn::reporter::Reporter;
 

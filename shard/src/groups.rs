@@ -54,6 +54,7 @@ pub use counting::Counting;
 use duties::Duties;
 use env::Env;
 pub use error::{OpenError, Stopped};
+pub use fitness::{Condition, Outage};
 use jobs::{CheckpointRemoval, Jobs};
 use leadership::{Leadership, Used};
 pub use membership::Unchanged;

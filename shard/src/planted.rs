@@ -133,6 +133,7 @@
 //! | `shared-lock-outlives-commit` | such a transaction keeps its locks when that command commits |
 //! | `streamed-reply-holds-memtables` | a slow client keeps flushed memtables in memory |
 //! | `extended-lock-passes` | a script gets an undeclared key of its own core although another claim has it |
+//! | `outage-unreported` | a node that cannot serve looks healthy |
 //! | `steps-look-like-outage` | a write times out while a command on its key runs in steps |
 //! | `undo-missing` | a command that fails inside MULTI keeps its writes |
 //! | `large-reads-not-queued` | the 17th read that waits for memory is refused |

@@ -13,6 +13,8 @@ RUN groupadd --gid 10001 pinion \
     && useradd --uid 10001 --gid 10001 --no-log-init --home-dir /var/lib/pinion --shell /usr/sbin/nologin pinion \
     && install -d -o 10001 -g 10001 -m 750 /var/lib/pinion
 COPY --from=build /src/target/release/pinion /src/target/release/pinionctl /usr/local/bin/
+# `pinionctl backup` verifies a bucket with these.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY LICENSE /usr/share/doc/pinion/LICENSE
 
 # A number, so that Kubernetes can verify runAsNonRoot.

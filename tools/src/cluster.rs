@@ -77,7 +77,9 @@ pub fn run(job: &Job) -> Result<(String, bool), String> {
         Job::Demo(options) => demo::run(options),
         Job::DemoScaling(options) => scaling::run(options),
         Job::Members(options) => members::show(options),
-        Job::Remove { member, options } => members::remove(options, member),
+        Job::Remove { member, options } => {
+            members::confirm_removal(options, member).and_then(|()| members::remove(options, member))
+        }
     };
     Ok((text?, true))
 }

@@ -129,7 +129,13 @@ fn main() -> ExitCode {
         Command::Log(job) => streamed(|out| log::run(&job, out)),
         Command::Table(job) => streamed(|out| table::run(&job, out)),
         Command::Discard(options) => discard::run(&options).map(|text| (text, true)),
-        Command::Backup(job) => backup::run(&job),
+        Command::Backup(job) => {
+            // The library that writes to a directory takes no file mode.
+            if matches!(job, backup::Job::Create(_) | backup::Job::Archive(_)) {
+                rustix::process::umask(0o077.into());
+            }
+            backup::run(&job)
+        }
         Command::Import(options) => import::run(&options),
         Command::Export(options) => export::run(&options).map(|text| (text, true)),
         Command::Compare(options) => compare::run(&options),

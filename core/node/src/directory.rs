@@ -84,7 +84,7 @@ impl Directory {
                 _ => DirectoryError::Unusable { path, what, cause },
             }
         };
-        make(path).map_err(|errno| unusable("made", errno))?;
+        make(path, 0o700).map_err(|errno| unusable("made", errno))?;
         if !path.join(LOCK_FILE).exists()
             && let Some(file) = FILES_OF_REDIS.into_iter().find(|file| path.join(file).exists())
         {
@@ -92,7 +92,7 @@ impl Directory {
         }
         let root = open_dir(path).map_err(|errno| unusable("opened", errno))?;
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
-        let lock = fs::openat(&root, LOCK_FILE, flags, Mode::from(0o644))
+        let lock = fs::openat(&root, LOCK_FILE, flags, Mode::from(0o600))
             .map_err(|errno| unusable("written to", errno))?;
         let mut lock = std::fs::File::from(lock);
         match fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
@@ -125,13 +125,13 @@ fn open_dir(path: &Path) -> rustix::io::Result<OwnedFd> {
 }
 
 /// Makes `path` and what is missing above it, each durable in its parent.
-fn make(path: &Path) -> rustix::io::Result<()> {
-    match fs::mkdir(path, Mode::from(0o755)) {
+fn make(path: &Path, mode: u32) -> rustix::io::Result<()> {
+    match fs::mkdir(path, Mode::from(mode)) {
         Ok(()) => {}
         Err(Errno::EXIST) => return Ok(()),
         Err(Errno::NOENT) => {
-            make(parent(path))?;
-            fs::mkdir(path, Mode::from(0o755))?;
+            make(parent(path), 0o755)?;
+            fs::mkdir(path, Mode::from(mode))?;
         }
         Err(errno) => return Err(errno),
     }

@@ -24,6 +24,7 @@ mod hardware;
 mod joining;
 pub mod key_file;
 mod limits;
+mod monitor;
 mod names;
 mod panics;
 mod reload;

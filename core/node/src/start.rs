@@ -137,7 +137,7 @@ fn serve(
     say(&format!("I/O back end: {io}"));
     let ledger = Ledger::divide(config.memory_bytes, config.cpus.len());
     let ledger = if tls.identity.is_some() { ledger.with_tls() } else { ledger };
-    let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger };
+    let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger }.with_program();
     say(&format!("memory: {} MiB ({ledger})", config.memory_bytes >> 20));
     let stored = stored_layout(&directory)?;
     let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
@@ -204,6 +204,8 @@ fn serve(
         }
         started => started.map_err(|error| NodeError::Start(error.to_string()))?,
     };
+    super::monitor::start(directory.path().to_owned(), live.clone(), board.clone())
+        .map_err(|cause| NodeError::System { what: "cannot start the monitoring thread", cause })?;
     if let (Some(admin), Some(board)) = (admin, board) {
         let address = admin.address();
         let console =
@@ -342,8 +344,8 @@ impl Machine for Served {
             clients_cut: counted.clients_cut,
             inputs_refused: counted.inputs_refused,
             replies_refused: counted.replies_refused,
-            no_space: self.core.owner().log().writable().is_err(),
         });
+        self.troubles.tell_outages(self.core.owner(), self.is_open, now.mono);
         if let Some(reporter) = &mut self.reporter {
             reporter.after_turn(&self.core, self.is_starting, now.mono, outbox);
         }

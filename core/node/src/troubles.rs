@@ -2,7 +2,12 @@
 //!
 //! A core counts; its host compares after each turn, which costs a few loads, and tells of what is new.
 
+use pinion_shard::{Groups, Outage};
+use pinion_wal::Mono;
 use tracing::{error, info, warn};
+
+/// A core checks for outages this often.
+const CHECK_MS: u64 = 100;
 
 /// What is compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,26 +18,29 @@ pub struct Seen {
     pub inputs_refused: u64,
     /// Replies refused because clients had not taken others.
     pub replies_refused: u64,
-    /// Whether the disk is full.
-    pub no_space: bool,
 }
 
 /// What of it was told.
 #[derive(Debug, Default)]
-pub struct Troubles(Seen);
+pub struct Troubles {
+    seen: Seen,
+    lacks_space: bool,
+    outage: Option<Outage>,
+    next_check: Mono,
+}
 
 impl Troubles {
     /// Tells what is new.
     pub fn tell(&mut self, seen: Seen) {
-        if seen != self.0 {
+        if seen != self.seen {
             self.tell_difference(seen);
-            self.0 = seen;
+            self.seen = seen;
         }
     }
 
     #[cold]
     fn tell_difference(&self, seen: Seen) {
-        let told = &self.0;
+        let told = &self.seen;
         let clients = seen.clients_cut - told.clients_cut;
         if clients > 0 {
             warn!(clients, "connections closed: the clients left too many replies unread");
@@ -45,7 +53,21 @@ impl Troubles {
         if replies > 0 {
             warn!(replies, "replies rejected: reply memory is full because clients are not reading");
         }
-        match (told.no_space, seen.no_space) {
+    }
+
+    /// Logs the beginning and the end of an outage. A node that is still starting has none.
+    pub fn tell_outages(&mut self, groups: &Groups, has_started: bool, now: Mono) {
+        if now < self.next_check {
+            return;
+        }
+        self.next_check = now.plus_millis(CHECK_MS);
+        let (outage, lacks_space) = (groups.outage().filter(|_| has_started), groups.lacks_space());
+        match (std::mem::replace(&mut self.outage, outage), outage) {
+            (before, Some(outage)) if before != Some(outage) => warn!("cannot serve: {}", outage.text()),
+            (Some(before), None) => info!(cause = before.name(), "the outage has ended"),
+            _ => {}
+        }
+        match (std::mem::replace(&mut self.lacks_space, lacks_space), lacks_space) {
             (false, true) => {
                 error!("the disk is full: writes are refused until space is freed; reads are still served")
             }

@@ -95,6 +95,11 @@ impl Env {
         Moment { mono, word, fetched, entry_bytes_max, wait_ms_max, lock_wait_ms_max, refuse, is_alone }
     }
 
+    /// Whether the list of members lacks this node.
+    pub fn is_removed(&self) -> bool {
+        self.peers.members.version > 0 && !self.peers.members.has(self.layout.node)
+    }
+
     /// Whether a disk operation had been outstanding for too long at `then`.
     pub fn is_disk_hung(&self, then: Mono) -> bool {
         self.disk_stalled_ms > DISK_STALL_MS_MAX

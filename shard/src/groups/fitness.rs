@@ -7,7 +7,7 @@ use super::leadership::DiskFault;
 use super::{Groups, Member};
 use crate::consensus::peer::Handicap;
 use crate::limits::TICK_MS;
-use crate::{CLOCK_GROUP, NodeId, Replies, ReplyError, planted};
+use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, Replies, ReplyError, planted};
 
 /// A core reports an outage after this long without a leader of the timestamp group. An election is shorter.
 const LEADERLESS_MS_MAX: u64 = 3_000;
@@ -26,6 +26,58 @@ const FAILING_DISK: DiskFault = DiskFault {
     name: "failing disk",
     warning: "files cannot be read or written, so this node hands its leaderships to others: check its disk and its limit on open files",
 };
+
+/// Why a core cannot serve.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outage {
+    HungDisk,
+    Removed,
+    NoMajority,
+}
+
+impl Outage {
+    pub const ALL: [Self; 3] = [Self::HungDisk, Self::Removed, Self::NoMajority];
+
+    /// Its label in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::HungDisk => "hung_disk",
+            Self::Removed => "removed",
+            Self::NoMajority => "no_majority",
+        }
+    }
+
+    /// The cause and the remedy.
+    #[must_use]
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::HungDisk => {
+                "the disk does not complete reads or writes; check the disk and its file system"
+            }
+            Self::Removed => {
+                "this node was removed from the cluster; stop it when `pinionctl cluster status` succeeds on another node"
+            }
+            Self::NoMajority => "no majority of the cluster is reachable; see `pinionctl cluster status`",
+        }
+    }
+}
+
+/// What a core knows about its disk and its cluster.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Condition {
+    pub outage: Option<Outage>,
+    /// For how long its log or its oldest other disk operation has made no progress.
+    pub disk_stalled_ms: u64,
+    /// The voting members to which it has no link.
+    pub unreachable: Vec<NodeId>,
+    /// The number of voters that a data group should have.
+    pub wanted_voters: usize,
+}
 
 /// The signs that a core remembers between its ticks.
 #[derive(Default)]
@@ -60,14 +112,36 @@ impl Groups {
     /// Why this core cannot serve, unless its counters show that.
     #[doc(hidden)]
     #[must_use]
-    pub fn outage(&self) -> Option<&'static str> {
+    pub fn outage(&self) -> Option<Outage> {
+        if planted::is("outage-unreported") {
+            return None;
+        }
         let now = self.env.now.mono;
         if self.env.is_disk_hung(now) {
-            return Some("the disk does not complete reads or writes; check the disk and its file system");
+            return Some(Outage::HungDisk);
+        }
+        if self.env.is_removed() {
+            return Some(Outage::Removed);
         }
         let is_leaderless =
             self.fitness.leaderless_since.is_some_and(|it| now >= it.plus_millis(LEADERLESS_MS_MAX));
-        is_leaderless.then_some("no majority of the cluster is reachable; see `pinionctl cluster status`")
+        is_leaderless.then_some(Outage::NoMajority)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn condition(&self) -> Condition {
+        let (members, factor) = (self.env.peers.members.replicas.len(), self.rule(FIRST_DATA_GROUP).factor);
+        // A single server lacks no replica. Neither does a cluster that has one on each member by its design.
+        let follows_members = members == 1 || self.env.layout.replication_factor.is_none();
+        let log_wait_ms =
+            self.env.flights.front().map_or(0, |it| self.env.now.mono.nanos_since(it.since) / 1_000_000);
+        Condition {
+            outage: self.outage(),
+            disk_stalled_ms: self.env.disk_stalled_ms.max(log_wait_ms),
+            unreachable: self.env.peers.unreachable.clone(),
+            wanted_voters: if follows_members { factor.min(members) } else { factor },
+        }
     }
 
     /// Notices a full, failing or hung disk even if the log is idle, or still works.

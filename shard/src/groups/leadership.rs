@@ -100,9 +100,11 @@ impl Leadership {
 
     /// The same, if it holds for groups that nobody uses as well.
     fn withdraws(&self, env: &Env) -> Option<&'static str> {
-        let is_removed = env.peers.members.version > 0 && !env.peers.members.has(env.layout.node);
-        let reasons =
-            [(self.retires, "stopping"), (env.options.is_drained, "drained"), (is_removed, "no member")];
+        let reasons = [
+            (self.retires, "stopping"),
+            (env.options.is_drained, "drained"),
+            (env.is_removed(), "no member"),
+        ];
         reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
     }
 

@@ -1,10 +1,13 @@
 //! `pinionctl backup create` and `pinionctl backup archive`.
 
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
 use super::layer::{Layer, Merge, Writer, describe};
+use super::nodes::Nodes;
 use super::repository::{Folder, Name, Point, Repository, new_id};
 use super::source::{Content, Failure, Snapshot, Source};
 use super::{Access, size};
@@ -52,12 +55,15 @@ struct Target {
     /// Leave out the bytes of S3 objects that no node can read, and name their files
     #[arg(long)]
     skip_lost_objects: bool,
+    /// Write the time of the newest restore point to this file, for the textfile collector of Prometheus
+    #[arg(long, value_name = "FILE")]
+    metrics_file: Option<PathBuf>,
     #[command(flatten)]
     server: NewServer,
 }
 
 struct Backup<'a> {
-    access: &'a Access,
+    target: &'a Target,
     repository: Repository,
     source: Source,
 }
@@ -78,35 +84,64 @@ pub(super) fn run(Options { target, full }: &Options) -> Result<String, String> 
 pub(super) fn archive(ArchiveOptions { target, interval }: &ArchiveOptions) -> Result<String, String> {
     let mut backup = Backup::open(target)?;
     // A mistake in the setup ends the command. Later failures may pass, so they do not.
-    let mut base = backup.take(false)?;
+    let mut base = backup.take(false).map_err(|failure| match failure {
+        Failure::Chain(why) => format!("{why}. Begin a new chain with `backup create --full`"),
+        failure => failure.into(),
+    })?;
     loop {
         progress(backup.report(&base));
         let mut failure = backup.follow(base, Duration::from_secs(*interval)).err();
         base = loop {
-            match failure {
-                Some(Failure::Other(why)) => {
+            match &failure {
+                Some(Failure::Other(why) | Failure::Chain(why)) => {
                     progress(format!("archiving is interrupted: {why}"));
                     std::thread::sleep(RETRY_PAUSE);
                 }
                 Some(Failure::Snapshot(why)) => progress(why),
                 None => {}
             }
-            match backup.take(false) {
+            match backup.take(matches!(failure, Some(Failure::Chain(_)))) {
                 Ok(taken) => break taken,
-                Err(why) => failure = Some(why.into()),
+                Err(Failure::Snapshot(why)) => failure = Some(why.into()),
+                Err(why) => failure = Some(why),
             }
         };
     }
 }
 
+/// Replaces the file whole, because its collector may read it at any time.
+fn write_metric(path: &Path, destination: &str, seconds: i64) -> std::io::Result<()> {
+    let name = "pinion_backup_timestamp_seconds";
+    let label = destination.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    let help = "The newest restore point has all writes up to this time.";
+    let temporary = path.with_added_extension("new");
+    let text =
+        format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name}{{destination=\"{label}\"}} {seconds}\n");
+    std::fs::write(&temporary, text)?;
+    std::fs::set_permissions(&temporary, std::fs::Permissions::from_mode(0o644))?;
+    std::fs::rename(temporary, path)
+}
+
+impl Target {
+    /// Exports that the destination has all rows of a snapshot. A failure must not stop the backups.
+    fn note_stored(&self, Snapshot { cut, .. }: &Snapshot) {
+        let seconds = cut.time_ms.cast_signed().saturating_sub(cut.time_shift_ms) / 1000;
+        if let Some(path) = &self.metrics_file
+            && let Err(error) = write_metric(path, &self.to, seconds)
+        {
+            progress(format!("cannot write {}: {error}. Check --metrics-file", path.display()));
+        }
+    }
+}
+
 impl<'a> Backup<'a> {
     fn open(target: &'a Target) -> Result<Self, String> {
-        let mut source = Source::connect(target.server.endpoint()?, target.skip_lost_objects)?;
+        let mut source = Source::new(Nodes::connect(&target.server)?, target.skip_lost_objects);
         let is_encrypted = source.info("persistence", "encryption_key")?.is_some_and(|key| key != "none");
         if is_encrypted && target.access.encryption_key_file.is_none() && !target.plaintext {
             return Err("the server encrypts its data. Pass --encryption-key-file, or --plaintext for an unencrypted backup".to_owned());
         }
-        Ok(Self { access: &target.access, repository: target.access.open(&target.to, true)?, source })
+        Ok(Self { target, repository: target.access.open(&target.to, true)?, source })
     }
 
     fn report(&self, Taken { name, point, .. }: &Taken) -> String {
@@ -121,35 +156,49 @@ impl<'a> Backup<'a> {
         )
     }
 
+    /// Reads the key file again, unless it is a pipe. Returns whether the chain may use an outdated key.
+    fn reread_keys(&mut self) -> Result<bool, String> {
+        let path = self.target.access.encryption_key_file.as_deref().filter(|path| path.is_file());
+        let (Some(path), Some(keys)) = (path, &mut self.repository.keys) else { return Ok(false) };
+        let old = std::mem::replace(keys, pinion_core::node::key_file::read(path)?);
+        Ok(old.current() != keys.current() || !old.ids().all(|id| keys.has(id)))
+    }
+
     /// Takes a backup for which all rows are read.
-    fn take(&mut self, is_full: bool) -> Result<Taken, String> {
-        // The key may have been rotated. A pipe cannot be read again.
-        if let Some(path) = self.access.encryption_key_file.as_deref().filter(|path| path.is_file()) {
-            self.repository.keys = Some(pinion_core::node::key_file::read(path)?);
-        }
+    fn take(&mut self, is_full: bool) -> Result<Taken, Failure> {
+        self.reread_keys()?;
+        self.repository.claim(self.source.nodes.cluster)?;
         for _ in 1..SNAPSHOTS_MAX {
             match self.attempt(is_full) {
                 Err(Failure::Snapshot(why)) => progress(why),
-                result => return Ok(result?),
+                result => return result,
             }
         }
-        Ok(self.attempt(is_full)?)
+        self.attempt(is_full)
     }
 
     /// What a new backup builds on: a point without a snapshot, and the layers of its whole chain.
     fn base(&self, is_full: bool) -> Result<(Point, Vec<Layer>), String> {
-        let is_encrypted = self.repository.keys.is_some();
-        let empty = Point { seed: u64::from_le_bytes(super::random()?), is_encrypted, ..Point::default() };
+        let key = self.repository.keys.as_ref().and_then(|keys| keys.current());
+        let empty = Point { seed: u64::from_le_bytes(super::random()?), key, ..Point::default() };
         let newest = self.repository.names(&[Folder::Partial, Folder::Backups])?.pop();
         let Some(name) = newest else { return Ok((empty, Vec::new())) };
         let point = match self.repository.read(&name) {
             // A full backup builds only on an unfinished full backup.
             Ok(point) if !is_full || name.folder == Folder::Partial && point.parent.is_none() => point,
-            Err(why) if !is_full => return Err(why),
+            Err(why)
+                if !is_full || name.folder == Folder::Partial && self.repository.store.is_unavailable() =>
+            {
+                return Err(why);
+            }
             _ => return Ok((empty, Vec::new())),
         };
+        // After a rotation, new points must not need the old key.
+        if point.key != key {
+            return Ok((empty, Vec::new()));
+        }
         let layers = self.repository.layers(&point)?;
-        if point.is_encrypted != is_encrypted || layers.len() >= CHAIN_LAYERS_MAX {
+        if layers.len() >= CHAIN_LAYERS_MAX {
             return Ok((empty, Vec::new()));
         }
         layers.iter().try_for_each(|layer| layer.check_presence(&self.repository))?;
@@ -171,11 +220,15 @@ impl<'a> Backup<'a> {
         let base = self.base(is_full);
         let Self { repository, source, .. } = self;
         let unusable = |why: String| {
+            if repository.store.is_unavailable() {
+                return Failure::Other(why);
+            }
             // They may be what is damaged.
             repository.discard_partial(None);
-            format!("{why}. With --full, a backup needs no earlier one")
+            Failure::Chain(why)
         };
-        let (base, layers) = base.map_err(unusable)?;
+        let (mut base, layers) = base.map_err(unusable)?;
+        base.cluster = source.nodes.cluster.map(|id| format!("{id:032x}"));
         let (users, snapshot) = (source.users()?, source.snapshot()?);
         let mut name = Name { id: new_id(snapshot.cut)?, folder: Folder::Partial };
         let point_with = |layer: &Layer| {
@@ -225,27 +278,36 @@ impl<'a> Backup<'a> {
         name.folder = Folder::Backups;
         repository.write(&name, &point)?;
         repository.discard_partial(Some(&name.id));
+        self.target.note_stored(&snapshot);
         Ok(Taken { name, point, snapshot })
     }
 
     /// Adds a point with the changes of each interval, until the chain is long enough or outdated.
     fn follow(&mut self, mut last: Taken, interval: Duration) -> Result<(), Failure> {
-        let (Self { repository, source, .. }, mut due, mut points) = (self, Instant::now(), 0);
+        let (mut due, mut points) = (Instant::now(), 0);
         let base = last.name.clone();
         while points < ARCHIVE_POINTS_MAX {
             due = (due + interval).max(Instant::now());
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            if self.reread_keys()? {
+                break;
+            }
+            let Self { repository, source, .. } = self;
             let (users, snapshot) = (source.users()?, source.snapshot()?);
             let name = Name { id: new_id(snapshot.cut)?, folder: Folder::Archive };
             let mut writer = Writer::new(repository, name.id.clone(), last.point.seed);
             source.read(&snapshot, Some(&last.snapshot), |key, content| {
-                writer.add((key, content.read()?.as_deref()))
+                Ok(writer.add((key, content.read()?.as_deref()))?)
             })?;
             writer.end_chunk()?;
             let Layer { chunks, written_rows, deleted_rows, .. } = writer.stored;
+            let backups = repository.names(&[Folder::Backups])?;
+            if !backups.contains(&base) {
+                break;
+            }
             if chunks > 0 || users != last.point.users {
                 // A newer backup may replace a damaged chain, and lets `backup prune` delete this one.
-                if repository.names(&[Folder::Backups])?.last() > Some(&base) {
+                if backups.last() > Some(&base) {
                     break;
                 }
                 let (parent, layers) = (Some(last.name), vec![writer.stored]);
@@ -257,6 +319,7 @@ impl<'a> Backup<'a> {
                 ));
                 (last.name, last.point, points) = (name, point, points + 1);
             }
+            self.target.note_stored(&snapshot);
             last.snapshot = snapshot;
         }
         Ok(())

@@ -3,7 +3,7 @@
 //! Checksums and the authentication tag cover the object's name, so a misplaced object is refused.
 
 use pinion_shard::members::Level;
-use pinion_wal::crypto::{KeyError, KeyRing, WRAPPED_KEY_BYTES, WrappedKey, nonce};
+use pinion_wal::crypto::{KeyError, KeyId, KeyRing, WRAPPED_KEY_BYTES, WrappedKey, nonce};
 
 const MAGIC: &[u8; 8] = b"PINIONBK";
 const FLAG_ENCRYPTED: u16 = 1;
@@ -21,7 +21,8 @@ pub(super) const BYTES_MAX: usize = CONTENTS_BYTES_MAX + (1 << 20);
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Opened {
     pub contents: Vec<u8>,
-    pub is_encrypted: bool,
+    /// The key that has encrypted it.
+    pub key: Option<KeyId>,
     /// The format version, which is the feature level that a reader needs.
     pub level: Level,
 }
@@ -102,12 +103,13 @@ pub(super) fn open(name: &str, object: &[u8], keys: Option<&KeyRing>) -> Result<
         ));
     }
     let damaged = |why: &dyn std::fmt::Display| format!("is damaged at offset {HEADER_BYTES}: {why}");
-    let (mut body, is_encrypted) = (&mut whole[HEADER_BYTES..], flags == FLAG_ENCRYPTED);
-    if is_encrypted {
+    let (mut body, mut key_id) = (&mut whole[HEADER_BYTES..], None);
+    if flags == FLAG_ENCRYPTED {
         let (wrapped, sealed) = body
             .split_first_chunk_mut::<WRAPPED_KEY_BYTES>()
             .ok_or_else(|| damaged(&"it has no data key"))?;
         let wrapped = WrappedKey(*wrapped);
+        key_id = Some(wrapped.key_id());
         let key = keys.ok_or(KeyError::NoKeyFile(wrapped.key_id())).and_then(|keys| keys.unwrap(&wrapped));
         let key = key.map_err(|error| format!("cannot be read: {error}"))?;
         body = key.open(nonce(0), name.as_bytes(), sealed).map_err(|error| damaged(&error))?;
@@ -118,7 +120,7 @@ pub(super) fn open(name: &str, object: &[u8], keys: Option<&KeyRing>) -> Result<
         .filter(|len| *len <= CONTENTS_BYTES_MAX as u64);
     let len = len.ok_or_else(|| damaged(&"its contents have no valid length"))?;
     let contents = zstd::bulk::decompress(body, len as usize).map_err(|error| damaged(&error))?;
-    Ok(Opened { contents, is_encrypted, level: Level(version) })
+    Ok(Opened { contents, key: key_id, level: Level(version) })
 }
 
 #[cfg(test)]
@@ -134,7 +136,7 @@ mod tests {
     fn damage_and_truncation_are_reported_with_their_offset() {
         let (contents, second) = (contents(), BLOCK_BYTES + CHECKSUM_BYTES);
         let object = seal("a", &contents, Level(1), None).expect("it is small");
-        assert_eq!(open("a", &object, None), Ok(Opened { contents, is_encrypted: false, level: Level(1) }));
+        assert_eq!(open("a", &object, None), Ok(Opened { contents, key: None, level: Level(1) }));
         assert!(open("b", &object, None).is_err_and(|why| why.contains("offset 0")));
         for at in (0..40).chain(second - 8..object.len()) {
             let why = open("a", &object[..at], None).expect_err("it is cut");
@@ -163,7 +165,7 @@ mod tests {
         assert!(!object.windows(16).any(|window| window == &contents[..16]));
         assert_eq!(
             open("a", &object, Some(&keys)),
-            Ok(Opened { contents, is_encrypted: true, level: Level(2) })
+            Ok(Opened { contents, key: keys.current(), level: Level(2) })
         );
         assert!(open("a", &object, None).is_err_and(|why| why.contains("--encryption-key-file")));
         let other = KeyRing::with_key([2; 32]);

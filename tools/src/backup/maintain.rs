@@ -31,6 +31,9 @@ pub struct PruneOptions {
     /// Say what would be deleted, and delete nothing
     #[arg(long)]
     dry_run: bool,
+    /// Also delete the last point of another cluster, or of a server that did not name its cluster
+    #[arg(long)]
+    other_clusters: bool,
 }
 
 pub(super) fn list(ListOptions { from, access }: &ListOptions) -> Result<String, String> {
@@ -68,18 +71,34 @@ struct Verifier<'a> {
 }
 
 impl Verifier<'_> {
-    fn is_sound(&mut self, point: &Point, layer: &Layer) -> bool {
+    /// Records damage. Fails if the destination is unavailable.
+    fn judge<T>(&mut self, read: Result<T, String>) -> Result<Option<T>, String> {
+        match read {
+            Err(why) if self.repository.store.is_unavailable() => Err(format!(
+                "{}{why}. The check is incomplete. Run it again when the destination serves this request",
+                self.problems.lines
+            )),
+            read => Ok(read.map_err(|why| self.problems.add(why)).ok()),
+        }
+    }
+
+    fn is_sound(&mut self, point: &Point) -> Result<bool, String> {
         let mut is_sound = true;
-        for number in 0..layer.chunks {
-            is_sound &= *self.chunks.entry((layer.id.clone(), number)).or_insert_with(|| {
+        for (layer, number) in
+            point.layers.iter().flat_map(|layer| std::iter::repeat(layer).zip(0..layer.chunks))
+        {
+            let chunk = (layer.id.clone(), number);
+            if !self.chunks.contains_key(&chunk) {
                 self.bytes += layer.bytes / layer.chunks;
-                layer.read(self.repository, point, number).map_err(|why| self.problems.add(why)).is_ok()
-            });
+                let read = self.judge(layer.read(self.repository, point, number))?;
+                self.chunks.insert(chunk.clone(), read.is_some());
+            }
+            is_sound &= self.chunks[&chunk];
             if self.timer.is_due() {
                 progress(format!("verifying: {} read, now in {}", size(self.bytes), layer.id));
             }
         }
-        is_sound
+        Ok(is_sound)
     }
 }
 
@@ -96,11 +115,11 @@ pub(super) fn verify(ListOptions { from, access }: &ListOptions) -> Result<(Stri
     // The points whose own objects are sound, without their users.
     let mut points: BTreeMap<&Name, Point> = BTreeMap::new();
     for name in &names {
-        let Ok(point) = repository.read(name).map_err(|why| verifier.problems.add(why)) else { continue };
+        let Some(point) = verifier.judge(repository.read(name))? else { continue };
         if let Some(parent) = point.parent.as_ref().filter(|parent| names.binary_search(parent).is_err()) {
             verifier.problems.add(format!("{} is missing", repository.store.describe(&parent.path())));
         }
-        if point.layers.iter().filter(|layer| !verifier.is_sound(&point, layer)).count() == 0 {
+        if verifier.is_sound(&point)? {
             points.insert(name, Point { users: Vec::new(), ..point });
         }
     }
@@ -136,7 +155,32 @@ pub(super) fn verify(ListOptions { from, access }: &ListOptions) -> Result<(Stri
     ))
 }
 
-pub(super) fn prune(PruneOptions { backups, before, dry_run }: &PruneOptions) -> Result<String, String> {
+/// The last point before each change of the cluster. A wrong server may have claimed the destination.
+fn last_of_other_clusters(repository: &Repository, names: &[Name]) -> Result<Vec<Name>, String> {
+    let (mut found, mut later_cluster) = (Vec::new(), None);
+    for run in names.chunk_by(|_, next| next.folder == Folder::Archive).rev() {
+        let name = &run[run.len() - 1];
+        let cluster = match repository.read(name) {
+            Ok(point) => point.cluster,
+            Err(why) if repository.store.is_unavailable() => {
+                return Err(format!("{why}. Nothing was deleted"));
+            }
+            Err(_) => continue,
+        };
+        if later_cluster.replace(cluster.clone()).is_some_and(|later| later != cluster) {
+            progress(format!(
+                "keeping {}, which may be the last point of another cluster. --other-clusters deletes it",
+                name.time()
+            ));
+            found.push(name.clone());
+        }
+    }
+    Ok(found)
+}
+
+pub(super) fn prune(
+    PruneOptions { backups, before, dry_run, other_clusters }: &PruneOptions,
+) -> Result<String, String> {
     let repository = backups.access.open(&backups.from, false)?;
     let names = repository.restore_points()?;
     let Some(first) = names.iter().rposition(|name| name.time_ms() <= *before) else {
@@ -145,6 +189,9 @@ pub(super) fn prune(PruneOptions { backups, before, dry_run }: &PruneOptions) ->
     // A running or interrupted backup builds on its parent too.
     let mut open: Vec<Name> =
         names[first..].iter().cloned().chain(repository.names(&[Folder::Partial])?).collect();
+    if !other_clusters {
+        open.extend(last_of_other_clusters(&repository, &names[..=first])?);
+    }
     let (mut kept, mut needed) = (BTreeSet::new(), BTreeSet::new());
     while let Some(name) = open.pop() {
         if kept.insert(name.clone()) {

@@ -9,6 +9,7 @@
 //! | `envelope` | the checksums, compression and encryption of an object |
 //! | `layer` | sorted rows in chunks |
 //! | `repository` | restore points and their chains |
+//! | `nodes` | a connection to any node of one cluster |
 //! | `source` | the cluster that is backed up |
 //! | `create`, `restore`, `maintain` | the subcommands |
 #![expect(clippy::disallowed_methods, reason = "these tools have clocks, threads and files of their own")]
@@ -17,6 +18,7 @@ mod create;
 mod envelope;
 mod layer;
 mod maintain;
+mod nodes;
 mod objects;
 mod repository;
 mod restore;
@@ -74,13 +76,20 @@ struct Access {
     /// URL of an S3-compatible service, such as http://127.0.0.1:9000. Default: AWS_ENDPOINT_URL, or else AWS
     #[arg(long, value_name = "URL")]
     s3_endpoint: Option<String>,
+    /// Repeat a request to a bucket for this long after a temporary failure
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    s3_retry_seconds: u64,
 }
 
 impl Access {
     /// Opens a directory or a bucket. A missing directory is made if it `creates`.
     fn open(&self, location: &str, creates: bool) -> Result<Repository, String> {
         let keys = self.encryption_key_file.as_deref().map(key_file::read).transpose()?;
-        Ok(Repository { store: Store::open(location, self.s3_endpoint.as_deref(), creates)?, keys })
+        let retry_time = std::time::Duration::from_secs(self.s3_retry_seconds);
+        Ok(Repository {
+            store: Store::open(location, self.s3_endpoint.as_deref(), retry_time, creates)?,
+            keys,
+        })
     }
 }
 

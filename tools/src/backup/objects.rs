@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use pinion_gateway::blobs::format::{DIRECTORY, kept_by, path_of};
@@ -42,6 +42,7 @@ pub(super) fn restore<'a>(data_dir: &Path, changes: impl Iterator<Item = Change<
                 .write(true)
                 .create(true)
                 .truncate(false)
+                .mode(0o600)
                 .open(&path)?
                 .write_all_at(bytes, offset)?;
             // The file, its section, the directory of the sections, and the data directory.

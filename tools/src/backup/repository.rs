@@ -10,7 +10,7 @@ use chrono::{DateTime, NaiveDateTime};
 use pinion_shard::Timestamp;
 use pinion_shard::members::Level;
 use pinion_shard::snapshot::Cut;
-use pinion_wal::crypto::KeyRing;
+use pinion_wal::crypto::{KeyId, KeyRing};
 use serde::{Deserialize, Serialize};
 
 use super::envelope::{self, Opened};
@@ -18,6 +18,8 @@ use super::layer::Layer;
 use super::store::Store;
 
 const ID_TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
+/// An empty object in this folder names the cluster whose backups these are.
+const CLUSTER_FOLDER: &str = "cluster";
 /// No chain that this program writes is longer.
 const CHAIN_POINTS_MAX: usize = 1 << 16;
 
@@ -95,8 +97,12 @@ pub(super) struct Point {
     pub users: Vec<String>,
     /// Seeds the fingerprints of values in the whole chain.
     pub seed: u64,
+    /// The id of its cluster in hexadecimal. Release 0.2 reports none, and ignores this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
+    /// The key that has encrypted it.
     #[serde(skip)]
-    pub is_encrypted: bool,
+    pub key: Option<KeyId>,
     /// The feature level that its rows need. The envelope stores it.
     #[serde(skip)]
     pub level: Level,
@@ -114,6 +120,33 @@ pub(super) struct Repository {
 }
 
 impl Repository {
+    /// Reserves the destination for a cluster. Fails if it belongs to another. Release 0.2 reports no id.
+    pub fn claim(&self, cluster: Option<u128>) -> Result<(), String> {
+        let owners = || -> Result<Vec<u128>, String> {
+            Ok(self
+                .store
+                .list(CLUSTER_FOLDER)?
+                .iter()
+                .filter_map(|name| u128::from_str_radix(name, 16).ok())
+                .collect())
+        };
+        let marker = |id: u128| format!("{CLUSTER_FOLDER}/{id:032x}");
+        if let Some(id) = cluster
+            && owners()?.is_empty()
+        {
+            self.store.put(&marker(id), Vec::new())?;
+        }
+        // Another cluster may have claimed it at the same time.
+        let Some(other) = owners()?.into_iter().find(|owner| Some(*owner) != cluster) else { return Ok(()) };
+        let server =
+            cluster.map_or("is too old to name its cluster".to_owned(), |id| format!("belongs to {id:032x}"));
+        Err(format!(
+            "{} holds the backups of cluster {other:032x}, and this server {server}. Check --address, or choose another --to. If this cluster has replaced that one, delete {}",
+            self.store.location,
+            self.store.describe(&marker(other))
+        ))
+    }
+
     /// Stores an object, and returns its size.
     pub fn put(&self, name: &str, contents: &[u8]) -> Result<u64, String> {
         self.put_at(Level::OPERATIONS, name, contents)
@@ -135,8 +168,8 @@ impl Repository {
 
     /// The contents of an object that belongs to a point.
     pub fn get(&self, name: &str, point: &Point) -> Result<Vec<u8>, String> {
-        let Opened { contents, is_encrypted, .. } = self.open(name)?;
-        if is_encrypted == point.is_encrypted { Ok(contents) } else { Err(self.foreign(name)) }
+        let Opened { contents, key, .. } = self.open(name)?;
+        if key.is_some() == point.key.is_some() { Ok(contents) } else { Err(self.foreign(name)) }
     }
 
     /// The error for an object whose checksums are right, but whose contents are not.
@@ -184,12 +217,12 @@ impl Repository {
     }
 
     pub fn read(&self, name: &Name) -> Result<Point, String> {
-        let Opened { contents, is_encrypted, level } = self.open(&name.path())?;
+        let Opened { contents, key, level } = self.open(&name.path())?;
         let point = serde_json::from_slice::<Point>(&contents).ok().filter(|point| {
             let ids = point.layers.iter().map(|layer| &layer.id);
             ids.chain(point.parent.iter().map(|parent| &parent.id)).all(|id| time_of(id).is_some())
         });
-        Ok(Point { is_encrypted, level, ..point.ok_or_else(|| self.foreign(&name.path()))? })
+        Ok(Point { key, level, ..point.ok_or_else(|| self.foreign(&name.path()))? })
     }
 
     /// The layers of a point and of all its ancestors, oldest first.
@@ -210,6 +243,6 @@ impl Repository {
 impl Point {
     /// Whether it fits into the chain of a later point.
     pub const fn can_precede(&self, later: &Self) -> bool {
-        self.is_encrypted == later.is_encrypted && self.seed == later.seed
+        self.key.is_some() == later.key.is_some() && self.seed == later.seed
     }
 }

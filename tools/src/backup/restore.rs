@@ -110,7 +110,7 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
         ));
     }
     let point = repository.read(&name)?;
-    if repository.keys.is_some() && !point.is_encrypted && !options.plaintext {
+    if repository.keys.is_some() && point.key.is_none() && !options.plaintext {
         let shown = repository.store.describe(&name.path());
         return Err(format!(
             "{shown} is not encrypted, so the key cannot prove who wrote it. Pass --plaintext to restore it"

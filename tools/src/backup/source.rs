@@ -2,25 +2,25 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pinion_gateway::blobs::format::{chunks, file_bytes_of, is_intact};
 use pinion_shard::Timestamp;
 use pinion_shard::members::Level;
 use pinion_shard::snapshot::{Cut, Page};
 
+use super::nodes::{Nodes, field_of};
 use super::objects::{blob_of, chunk_row};
 use crate::client::Value;
-use crate::migrate::connection::{Connection, Endpoint, back_off, elements, error_code, strings};
+use crate::migrate::connection::{elements, error_code, strings};
 use crate::migrate::progress;
 
 /// A pin ends this long after its last renewal. That releases the snapshot of a process that was killed.
 const LEASE_MS: u64 = 60_000;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
-/// A server that restarts is dialed again for this long.
+/// After a failure, the nodes are dialed for this long.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A pin comes too late if the cluster stalls for a second after the cut.
 const PIN_ATTEMPTS: u32 = 5;
@@ -29,6 +29,8 @@ const PIN_ATTEMPTS: u32 = 5;
 pub(super) enum Failure {
     /// The server cannot serve this snapshot, or these changes. It can serve all rows of a new one.
     Snapshot(String),
+    /// The earlier backups are damaged, or their key is gone. A full backup needs none of them.
+    Chain(String),
     Other(String),
 }
 
@@ -39,14 +41,16 @@ impl From<String> for Failure {
 }
 
 impl From<Failure> for String {
-    fn from((Failure::Snapshot(why) | Failure::Other(why)): Failure) -> Self {
-        why
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Chain(why) => format!("{why}. With --full, a backup needs no earlier one"),
+            Failure::Snapshot(why) | Failure::Other(why) => why,
+        }
     }
 }
 
 pub(super) struct Source {
-    endpoint: Arc<Endpoint>,
-    connection: Option<Connection>,
+    pub nodes: Nodes,
     skips_lost_objects: bool,
 }
 
@@ -105,30 +109,14 @@ fn text(number: u64) -> Vec<u8> {
 }
 
 impl Source {
-    pub fn connect(endpoint: Endpoint, skips_lost_objects: bool) -> Result<Self, String> {
-        Ok(Self { connection: Some(endpoint.connect()?), endpoint: Arc::new(endpoint), skips_lost_objects })
+    pub const fn new(nodes: Nodes, skips_lost_objects: bool) -> Self {
+        Self { nodes, skips_lost_objects }
     }
 
-    /// Sends a command that may be repeated, over a new connection if the old one fails.
+    /// Sends a command that may be repeated, and explains a refusal.
     fn call(&mut self, command: &[&[u8]], timeout: Duration) -> Result<Value, Failure> {
-        let (mut failed_at, mut attempt) = (None, 0);
-        let reply = loop {
-            let connection = self.connection.take().map_or_else(|| self.endpoint.connect(), Ok);
-            match connection.and_then(|mut connection| Ok((connection.call(command)?, connection))) {
-                Ok((reply, connection)) => {
-                    self.connection = Some(connection);
-                    break reply;
-                }
-                Err(why)
-                    if attempt > 0 && failed_at.get_or_insert_with(Instant::now).elapsed() >= timeout =>
-                {
-                    return Err(why.into());
-                }
-                Err(_) => back_off(attempt),
-            }
-            attempt += 1;
-        };
-        let (Value::Error(why), address) = (&reply, &self.endpoint.address) else { return Ok(reply) };
+        let reply = self.nodes.call(command, timeout)?;
+        let (Value::Error(why), address) = (&reply, self.nodes.address()) else { return Ok(reply) };
         let refusal =
             format!("{address} refused {} {}: {why}", command[0].escape_ascii(), command[1].escape_ascii());
         Err(match error_code(&reply) {
@@ -156,8 +144,7 @@ impl Source {
 
     /// A field of INFO.
     pub fn info(&mut self, section: &str, field: &str) -> Result<Option<String>, String> {
-        let info = self.call(&[b"INFO", section.as_bytes()], RECONNECT_TIMEOUT)?.text().unwrap_or_default();
-        Ok(info.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.to_owned())))
+        Ok(field_of(&self.call(&[b"INFO", section.as_bytes()], RECONNECT_TIMEOUT)?, field))
     }
 
     /// The feature level in force. Release 0.2 does not report it.
@@ -169,6 +156,7 @@ impl Source {
 
     /// Takes and pins a new snapshot.
     pub fn snapshot(&mut self) -> Result<Snapshot, String> {
+        self.nodes.discover(RECONNECT_TIMEOUT)?;
         let mut attempts = 0;
         loop {
             let cut = match elements(self.call(&[b"PINION", b"SNAPSHOT", b"CUT"], RECONNECT_TIMEOUT)?)[..] {
@@ -198,7 +186,7 @@ impl Source {
 
     fn start_renewer(&self, at: Timestamp) -> (mpsc::Sender<()>, JoinHandle<()>) {
         let ((stop, stopped), mut source) =
-            (mpsc::channel(), Self { endpoint: self.endpoint.clone(), connection: None, ..*self });
+            (mpsc::channel(), Self { nodes: self.nodes.unconnected(), ..*self });
         // The reader learns of a lost pin from its next page, and a pin that stays expires.
         let thread = std::thread::spawn(move || {
             while stopped.recv_timeout(RENEWAL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -214,7 +202,7 @@ impl Source {
         &mut self,
         snapshot: &Snapshot,
         since: Option<&Snapshot>,
-        mut each: impl FnMut(&[u8], Content<'_>) -> Result<(), String>,
+        mut each: impl FnMut(&[u8], Content<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let (at, since) = (text(snapshot.cut.at.0), since.map(|since| text(since.cut.at.0)));
         for first in &snapshot.cursors {
@@ -243,7 +231,7 @@ impl Source {
     fn unexpected(&self) -> String {
         format!(
             "{} sent an unexpected reply: use the pinionctl of the server's version",
-            self.endpoint.address
+            self.nodes.address()
         )
     }
 }

@@ -1,16 +1,21 @@
 //! Named objects in a directory or an S3-compatible bucket. An object appears whole or not at all.
 
+use std::cell::Cell;
 use std::os::unix::fs::DirBuilderExt as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt as _, RetryConfig};
+use object_store::{ClientConfigKey, ObjectStore, ObjectStoreExt as _, PutPayload, RetryConfig};
 use tokio::runtime::Runtime;
 
-/// A request to a bucket is repeated for this long.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::migrate::progress;
+
+/// The pause between two attempts doubles within these bounds.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// One attempt may take this long, which lets the largest object through at 100 KB/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -18,6 +23,9 @@ pub(super) struct Store {
     objects: Box<dyn ObjectStore>,
     prefix: Path,
     runtime: Runtime,
+    /// A request is repeated for this long after its first failure.
+    retry_time: Duration,
+    is_unavailable: Cell<bool>,
     /// As the user has named it.
     pub location: String,
 }
@@ -44,20 +52,28 @@ fn open_bucket(bucket: &str, endpoint: Option<&str>) -> Result<Box<dyn ObjectSto
     let timeout = format!("{}s", REQUEST_TIMEOUT.as_secs());
     let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
-        .with_config(
-            object_store::aws::AmazonS3ConfigKey::Client(object_store::ClientConfigKey::Timeout),
-            timeout,
-        )
-        .with_retry(RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() });
+        .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), timeout)
+        .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
+    if builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none()
+        && variable("AWS_REQUEST_CHECKSUM_CALCULATION")
+            .is_none_or(|value| !value.eq_ignore_ascii_case("when_required"))
+    {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     if let Some(endpoint) = endpoint {
         if !["http://", "https://"].iter().any(|scheme| endpoint.starts_with(scheme))
             || reqwest::Url::parse(&endpoint).is_err()
         {
             return Err("the endpoint must be a URL, such as https://s3.example.com:9000".to_owned());
         }
+        // Otherwise the client fails on a system without CA certificates. Other credentials may come over TLS.
+        if endpoint.starts_with("http://") && variable("AWS_ACCESS_KEY_ID").is_some() {
+            builder =
+                builder.with_config(AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates), "true");
+        }
         builder = builder
             .with_allow_http(endpoint.starts_with("http://"))
-            .with_config(object_store::aws::AmazonS3ConfigKey::S3Endpoint, endpoint);
+            .with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
     }
     Ok(Box::new(builder.build().map_err(|error| error.to_string())?))
 }
@@ -76,8 +92,34 @@ fn open_directory(path: &str, creates: bool) -> Result<Box<dyn ObjectStore>, Str
     Ok(Box::new(directory.with_fsync(true).with_automatic_cleanup(true)))
 }
 
+/// Whether a request may succeed later. The library reveals the status of a response only as text.
+fn is_temporary(error: &(dyn std::error::Error + 'static)) -> bool {
+    let text = error.to_string();
+    if let Some((_, response)) = text.split_once("status code: ") {
+        return matches!(response.get(..3).map(str::parse), Some(Ok(408 | 429 | 500 | 502..600_u16)))
+            || response.contains("<Code>RequestTimeout</Code>");
+    }
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    causes.any(|cause| {
+        cause.downcast_ref::<HttpError>().is_some_and(|it| it.kind() != HttpErrorKind::InvalidRequest)
+    })
+}
+
+/// Other errors of a directory count as damage.
+fn is_denied(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    causes.any(|cause| {
+        cause.downcast_ref().map(std::io::Error::kind) == Some(std::io::ErrorKind::PermissionDenied)
+    })
+}
+
 impl Store {
-    pub fn open(location: &str, endpoint: Option<&str>, creates: bool) -> Result<Self, String> {
+    pub fn open(
+        location: &str,
+        endpoint: Option<&str>,
+        retry_time: Duration,
+        creates: bool,
+    ) -> Result<Self, String> {
         let failed = |why: String| format!("cannot open {location}: {why}");
         let (objects, prefix) = match location.split_once("://") {
             None => (open_directory(location, creates).map_err(failed)?, ""),
@@ -97,7 +139,40 @@ impl Store {
         let prefix = Path::parse(prefix).map_err(|error| failed(error.to_string()))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| failed(error.to_string()))?;
-        Ok(Self { objects, prefix, runtime, location: location.trim_end_matches('/').to_owned() })
+        Ok(Self {
+            objects,
+            prefix,
+            runtime,
+            retry_time,
+            is_unavailable: Cell::new(false),
+            location: location.trim_end_matches('/').to_owned(),
+        })
+    }
+
+    /// Sends a request, and repeats it after temporary failures. All requests are idempotent.
+    fn request<T>(&self, send: impl AsyncFn() -> object_store::Result<T>) -> object_store::Result<T> {
+        let (mut failed_at, mut pause) = (None, PAUSE_MIN);
+        loop {
+            let result = self.runtime.block_on(send());
+            let failure =
+                result.as_ref().err().filter(|error| !matches!(error, object_store::Error::NotFound { .. }));
+            self.is_unavailable
+                .set(failure.is_some_and(|error| self.location.starts_with("s3://") || is_denied(error)));
+            let Some(error) = failure.filter(|error| is_temporary(*error)) else { return result };
+            if failed_at.get_or_insert_with(Instant::now).elapsed() >= self.retry_time {
+                return result;
+            }
+            if pause == PAUSE_MIN {
+                progress(format!("retrying for {} seconds: {error}", self.retry_time.as_secs()));
+            }
+            std::thread::sleep(pause);
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+    }
+
+    /// Whether the destination has failed or refused the last request. That says nothing about its objects.
+    pub fn is_unavailable(&self) -> bool {
+        self.is_unavailable.get()
     }
 
     fn path(&self, name: &str) -> Path {
@@ -111,7 +186,8 @@ impl Store {
 
     /// Stores an object durably.
     pub fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), String> {
-        let stored = self.runtime.block_on(self.objects.put(&self.path(name), bytes.into()));
+        let payload = PutPayload::from(bytes);
+        let stored = self.request(async || self.objects.put(&self.path(name), payload.clone()).await);
         stored.map(drop).map_err(|error| format!("cannot write {}: {error}", self.describe(name)))
     }
 
@@ -121,18 +197,17 @@ impl Store {
             object_store::Error::NotFound { .. } => format!("{shown} is missing"),
             error => format!("cannot read {shown}: {error}"),
         };
-        self.runtime.block_on(async {
-            let object = self.objects.get(&path).await.map_err(failed)?;
-            if object.meta.size > bytes_max as u64 {
-                return Err(format!("{shown} is damaged at offset {bytes_max}: no backup file is that long"));
-            }
-            object.bytes().await.map(Vec::from).map_err(failed)
-        })
+        let bytes = self.request(async || {
+            let object = self.objects.get(&path).await?;
+            if object.meta.size > bytes_max as u64 { Ok(None) } else { object.bytes().await.map(Some) }
+        });
+        let too_long = || format!("{shown} is damaged at offset {bytes_max}: no backup file is that long");
+        bytes.map_err(failed)?.map(Vec::from).ok_or_else(too_long)
     }
 
     /// The names of the objects and folders in a folder, in order.
     pub fn list(&self, folder: &str) -> Result<Vec<String>, String> {
-        let listed = self.runtime.block_on(self.objects.list_with_delimiter(Some(&self.path(folder))));
+        let listed = self.request(async || self.objects.list_with_delimiter(Some(&self.path(folder))).await);
         let listed = listed.map_err(|error| format!("cannot list {}: {error}", self.describe(folder)))?;
         let paths = listed.objects.iter().map(|object| &object.location).chain(&listed.common_prefixes);
         let mut names: Vec<String> = paths.filter_map(|path| path.filename().map(str::to_owned)).collect();
@@ -142,7 +217,7 @@ impl Store {
 
     /// Deletes an object, if it exists.
     pub fn delete(&self, name: &str) -> Result<(), String> {
-        match self.runtime.block_on(self.objects.delete(&self.path(name))) {
+        match self.request(async || self.objects.delete(&self.path(name)).await) {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(format!("cannot delete {}: {error}", self.describe(name))),
         }

@@ -1,6 +1,7 @@
 //! Who belongs to a cluster, and members that are taken out of it.
 
 use std::fmt::Write as _;
+use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -9,6 +10,7 @@ use pinion_core::config::Endpoint;
 use pinion_core::host::tls::{NodeFiles, NodeIdentity};
 use pinion_core::node::{members_at, remove_member_at};
 use pinion_core::peers::card::member_id;
+use pinion_shard::limits::REPLICATION_FACTOR;
 
 /// Whom to ask.
 #[derive(Clone, Debug)]
@@ -119,6 +121,32 @@ pub fn show(options: &Options) -> Result<String, String> {
         };
     }
     Ok(text)
+}
+
+/// Warns if a removal leaves fewer nodes than the first replication factor. On a terminal, it then asks.
+pub(super) fn confirm_removal(options: &Options, member: &str) -> Result<(), String> {
+    let Some(id) = member_id(member) else { return Ok(()) };
+    let members =
+        members_at(&options.peers(), options.identity()?.as_ref()).map_err(|error| error.to_string())?;
+    let cards = members.into_iter().filter_map(|(_, card)| card);
+    let Some(card) = cards.max_by_key(|card| card.members_version) else { return Ok(()) };
+    let voters = Vec::from_iter(card.members.iter().filter(|node| !card.readers.contains(node)));
+    let factor = usize::from(card.replication_factor.unwrap_or(REPLICATION_FACTOR));
+    if !voters.contains(&&id) || !(2..=factor).contains(&voters.len()) {
+        return Ok(());
+    }
+    let left = voters.len() - 1;
+    let risk = if left <= 2 { " The failure of one more node then stops the cluster." } else { "" };
+    eprintln!(
+        "warning: this leaves {left} of the {factor} replicas of each range.{risk} Add or replace a node to keep them all."
+    );
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return Ok(());
+    }
+    eprint!("Remove {member} anyway? [y/N] ");
+    let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+    let agrees = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
+    if agrees { Ok(()) } else { Err("nothing was changed".to_owned()) }
 }
 
 /// Takes a member out.

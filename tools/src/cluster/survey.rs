@@ -150,7 +150,7 @@ impl Contact {
     }
 }
 
-fn read_page(reply: &Value) -> Option<(NodeStatus, Vec<CoreStatus>)> {
+pub(crate) fn read_page(reply: &Value) -> Option<(NodeStatus, Vec<CoreStatus>)> {
     let Value::Array(parts) = reply else { return None };
     let (node, cores) = parts.split_first()?;
     let cores = cores.iter().map(|core| serde_json::from_str(&core.text()?).ok()).collect::<Option<_>>()?;

@@ -47,6 +47,10 @@ impl NewServer {
     pub(crate) fn endpoint(&self) -> Result<Endpoint, String> {
         Endpoint::new(&self.address, &self.login, "--")
     }
+
+    pub(crate) const fn login(&self) -> &Login {
+        &self.login
+    }
 }
 
 /// The credentials for the Redis server, as flags.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use pinion_core::admin::{CommandFigures, CoreFigures, Distribution, Process, metrics};
+use pinion_core::admin::{
+    Board, CommandFigures, CoreFigures, Distribution, Process, health_metrics, metrics,
+};
 use pinion_core::storage::Storage;
 use pinion_shard::{GroupId, Load, RangeLoad, ReplicaStatus};
 
@@ -16,7 +18,7 @@ fn names(text: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// A scrape with at least one value of every metric of the cores.
+/// A scrape with at least one value of every metric of the node and its cores.
 pub fn sample_scrape() -> String {
     let command =
         CommandFigures { name: "get", calls: 1, failed: 0, rejected: 0, durations: Distribution::default() };
@@ -29,7 +31,10 @@ pub fn sample_scrape() -> String {
         storage: Storage { levels: vec![[0; 3]], groups: vec![[0; 4]], ..Storage::default() },
         ..CoreFigures::default()
     };
-    metrics(vec![Some(figures)], "0")
+    let board = Board::new(1);
+    board.conditions().space = Some((1, 2));
+    board.conditions().certificates.push(("tls-cert-file", 1));
+    health_metrics(&board, &[]) + &metrics(vec![Some(figures)], "0")
 }
 
 #[test]
@@ -41,4 +46,23 @@ fn every_metric_of_the_dashboard_is_told() {
     assert!(shown.len() > 20, "{shown:?}");
     let unknown: Vec<_> = shown.difference(&told).collect();
     assert!(unknown.is_empty(), "the dashboard asks for what nobody tells: {unknown:?}");
+}
+
+#[test]
+fn every_alert_uses_known_metrics_and_has_a_test_and_a_remedy() {
+    let rules = include_str!("../../prometheus/alerts.yml");
+    let known = sample_scrape() + include_str!("../../src/backup/create.rs");
+    assert_eq!(names(rules).difference(&names(&known)).next(), None);
+    let alerts = Vec::from_iter(rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")));
+    assert!(alerts.len() > 10);
+    for alert in alerts {
+        assert!(
+            include_str!("../../../docs/operating/monitoring.md").contains(&format!("| `{alert}` |")),
+            "{alert}"
+        );
+        assert!(
+            include_str!("../../prometheus/alerts_test.yml").contains(&format!("\"{alert}\"")),
+            "{alert}"
+        );
+    }
 }

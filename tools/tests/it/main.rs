@@ -11,6 +11,7 @@ mod discard;
 mod doors;
 mod encryption;
 mod grafana;
+mod health;
 mod house;
 mod latency;
 mod manual;

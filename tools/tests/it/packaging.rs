@@ -99,3 +99,10 @@ fn systemd_accepts_the_unit() {
     );
     let _ = std::fs::remove_dir_all(&dir);
 }
+
+#[test]
+fn the_unit_waits_for_the_clock_and_the_image_has_ca_certificates() {
+    assert!(["Wants", "After"].into_iter().all(|key| of_unit(key).contains("time-sync.target")));
+    let (_, image) = include_str!("../../packaging/Dockerfile").rsplit_once("\nFROM ").unwrap();
+    assert!(image.contains("ca-certificates.crt /etc/ssl/certs/"));
+}

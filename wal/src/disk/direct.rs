@@ -92,7 +92,7 @@ impl DirectDisk {
                 Err(Errno::ISDIR) => os(fs::unlinkat(&self.root, &path, AtFlags::REMOVEDIR))?,
                 other => os(other)?,
             },
-            DiskOp::MakeDir { path } => os(fs::mkdirat(&self.root, path, Mode::from(0o755)))?,
+            DiskOp::MakeDir { path } => os(fs::mkdirat(&self.root, path, Mode::from(0o700)))?,
             DiskOp::List { dir } => return self.list(&dir),
             DiskOp::SyncDir { dir } => os(fs::fsync(self.open_dir(&dir)?))?,
             DiskOp::FreeSpace => {
@@ -119,11 +119,11 @@ impl DirectDisk {
                 Access::ReadWrite => OFlags::RDWR,
                 Access::CreateNew => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
             };
-        let fd = match fs::openat(&self.root, path, flags | OFlags::DIRECT, Mode::from(0o644)) {
+        let fd = match fs::openat(&self.root, path, flags | OFlags::DIRECT, Mode::from(0o600)) {
             // The file system knows no direct I/O. A file it created before it found out is opened as it is.
             Err(Errno::INVAL) => {
                 let flags = if access == Access::CreateNew { flags - OFlags::EXCL } else { flags };
-                os(fs::openat(&self.root, path, flags, Mode::from(0o644)))?
+                os(fs::openat(&self.root, path, flags, Mode::from(0o600)))?
             }
             other => os(other)?,
         };

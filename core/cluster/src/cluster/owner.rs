@@ -172,9 +172,15 @@ pub trait Owner {
     #[doc(hidden)]
     fn set_unreachable(&mut self, _nodes: Vec<NodeId>) {}
 
-    /// Why this core cannot serve, unless its counters show that.
+    /// What this core knows about its disk and its cluster.
     #[doc(hidden)]
-    fn outage(&self) -> Option<&'static str> {
+    fn condition(&self) -> pinion_shard::Condition {
+        pinion_shard::Condition::default()
+    }
+
+    /// The identity of its cluster. A single server has one too.
+    #[doc(hidden)]
+    fn cluster_id(&self) -> Option<pinion_shard::ClusterId> {
         None
     }
 
@@ -480,8 +486,12 @@ impl Owner for Groups {
         Self::set_unreachable(self, nodes);
     }
 
-    fn outage(&self) -> Option<&'static str> {
-        Self::outage(self)
+    fn condition(&self) -> pinion_shard::Condition {
+        Self::condition(self)
+    }
+
+    fn cluster_id(&self) -> Option<pinion_shard::ClusterId> {
+        Some(self.layout().cluster)
     }
 
     fn set_leading(&mut self, is_drained: bool, spreads: bool) {

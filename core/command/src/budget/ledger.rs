@@ -41,6 +41,9 @@ const TLS_PART_OF: u64 = 8;
 /// Of the memory, the part for other nodes where there are any.
 const NODES_PART_OF: u64 = 8;
 
+/// The program and the heaps of its allocators need this much at any budget.
+const REST_BYTES_MIN: u64 = 28 << 20;
+
 /// What memory is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
@@ -107,6 +110,21 @@ impl Ledger {
     #[must_use]
     pub fn with_nodes(self) -> Self {
         self.with(Use::Nodes, NODES_PART_OF)
+    }
+
+    /// Takes up to two fifths of the cache of a small budget for the program itself. Call it last.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_program(mut self) -> Self {
+        let moved = REST_BYTES_MIN.saturating_sub(self.bytes(Use::Rest)).min(self.bytes(Use::Cache) / 5 * 2);
+        for (line, bytes) in &mut self.lines {
+            match line {
+                Use::Cache => *bytes -= moved,
+                Use::Rest => *bytes += moved,
+                _ => {}
+            }
+        }
+        self
     }
 
     fn with(mut self, line: Use, part_of: u64) -> Self {
@@ -267,6 +285,16 @@ mod tests {
     use pinion_host::config::MEMORY_BYTES_PER_CORE_MIN;
 
     use super::*;
+
+    #[test]
+    fn a_small_budget_leaves_room_for_the_program() {
+        for (mib, rest_mib) in [(128, 26), (256, 28), (512, 32)] {
+            let ledger = Ledger::divide(mib << 20, 1).with_program();
+            ledger.check(mib << 20);
+            assert_eq!(ledger.bytes(Use::Rest).div_ceil(1 << 20), rest_mib, "{ledger}");
+        }
+        Ledger::divide(96 << 20, 1).with_tls().with_nodes().with_program().check(96 << 20);
+    }
 
     /// O1: the budgets add up to what was configured, whatever that is.
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use pinion_shard::Condition;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::registry::Registry;
 
@@ -16,10 +17,21 @@ pub struct Board {
     asked: AtomicU64,
     /// By core: the question that was answered last, and the answer.
     answers: Vec<Mutex<(u64, CoreFigures)>>,
-    /// By core: why it could not serve when it last answered.
-    outages: Mutex<Vec<Option<&'static str>>>,
+    conditions: Mutex<Conditions>,
     /// The metrics that belong to no core.
     others: Registry,
+}
+
+/// The newest reports on the health of a node.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Conditions {
+    pub cores: Vec<Condition>,
+    /// The free bytes of the file system that holds the data, and its size.
+    pub space: Option<(u64, u64)>,
+    /// The setting that names each certificate in use, and when that expires, in Unix seconds.
+    pub certificates: Vec<(&'static str, u64)>,
 }
 
 /// Whether a node fares well.
@@ -38,7 +50,10 @@ impl Board {
         Self {
             asked: AtomicU64::new(0),
             answers: (0..cores).map(|_| Mutex::default()).collect(),
-            outages: Mutex::new(vec![None; cores]),
+            conditions: Mutex::new(Conditions {
+                cores: vec![Condition::default(); cores],
+                ..Conditions::default()
+            }),
             others: Registry::default(),
         }
     }
@@ -134,10 +149,10 @@ impl Board {
         of_lines(lines)
     }
 
-    /// Notes why a core cannot serve. Call it before [`Board::answer`].
+    /// A core updates its condition before its [`Board::answer`]. Cores wait for this lock, so hold it briefly.
     #[doc(hidden)]
-    pub fn note_outage(&self, core: usize, outage: Option<&'static str>) {
-        self.outages.lock().unwrap_or_else(PoisonError::into_inner)[core] = outage;
+    pub fn conditions(&self) -> MutexGuard<'_, Conditions> {
+        self.conditions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// [`Board::readiness`], together with the outages that the cores have noted.
@@ -145,10 +160,9 @@ impl Board {
     #[must_use]
     pub fn health(&self, answers: &[Option<CoreFigures>]) -> Health {
         let mut lines = if let Health::Bad(lines) = Self::readiness(answers) { lines } else { Vec::new() };
-        let outages = self.outages.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.extend(
-            outages.iter().enumerate().filter_map(|(core, why)| why.map(|why| format!("core {core}: {why}"))),
-        );
+        for (core, condition) in self.conditions().cores.iter().enumerate() {
+            lines.extend(condition.outage.map(|outage| format!("core {core}: {}", outage.text())));
+        }
         of_lines(lines)
     }
 

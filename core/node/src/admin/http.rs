@@ -21,7 +21,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 use super::console::Console;
-use super::{Process, WAIT, metrics};
+use super::{Process, WAIT, health_metrics, metrics};
 
 /// Connections at a time; more wait to be accepted.
 pub const CONNECTIONS_MAX: usize = 32;
@@ -116,14 +116,15 @@ async fn respond(
     if let Some(console) = console.filter(|_| Console::serves(request.uri().path())) {
         return Ok(console.respond(request, peer).await);
     }
-    if request.method() != Method::GET {
-        let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here\n");
-        refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+    if ![Method::GET, Method::HEAD].contains(request.method()) {
+        let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are answered here\n");
+        refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return Ok(refused);
     }
     Ok(match request.uri().path() {
         "/metrics" => {
-            let cores = metrics(answers(&board).await, env!("CARGO_PKG_VERSION"));
+            let answers = answers(&board).await;
+            let cores = health_metrics(&board, &answers) + &metrics(answers, env!("CARGO_PKG_VERSION"));
             let body = Process::look().metrics() + &board.other_metrics() + &cores;
             let mut shown = text(StatusCode::OK, body);
             shown.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(OPEN_METRICS));

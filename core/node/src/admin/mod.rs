@@ -10,9 +10,10 @@
 //! The port is off unless `admin-port` is set. It has a thread of its own, which is on no core's CPU by itself; cores are
 //! asked through a `Board`: they look at it a few times a second and between turns, and answer in steps of some tens of
 //! microseconds. Requests are bounded: at most [`http::CONNECTIONS_MAX`] connections, five seconds for a request.
-//! Outside the console, only GET is answered, and nothing that is shown is a secret: no keys, no values, no names of clients.
+//! Outside the console, only GET and HEAD are answered, and nothing that is shown is a secret: no keys, no values, no names of clients.
 
 pub(crate) mod console;
+mod health;
 pub mod http;
 pub mod labels;
 mod process;
@@ -23,6 +24,7 @@ mod tests;
 
 use std::time::Duration;
 
+pub use health::health_metrics;
 pub use process::Process;
 pub use text::metrics;
 

@@ -22,7 +22,7 @@ fn write_all_groups(cluster: &mut Cluster, node: usize, value: &str) {
     assert_eq!(pipeline(cluster, client, &sets.join("; ")), vec![Value::Simple("OK".into()); 30]);
 }
 
-/// O8
+/// O8, O9
 #[test]
 fn all_nodes_serve_all_keys_soon_after_a_link_to_the_oracle_is_cut() {
     let mut cluster = spread(710);
@@ -37,7 +37,7 @@ fn all_nodes_serve_all_keys_soon_after_a_link_to_the_oracle_is_cut() {
     assert_eq!([0, 1, 2].map(|node| keys_led(&mut cluster, node).len()), [2; 3], "the leaderships return");
 }
 
-/// D6
+/// D6, O9
 #[test]
 fn a_node_whose_tables_find_no_space_hands_over_and_says_why() {
     let mut cluster = spread(711);

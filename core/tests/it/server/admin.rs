@@ -86,6 +86,9 @@ fn health_and_refusals_of_the_admin_port() {
         let (status, text) = path(admin, health);
         assert_eq!(status, "HTTP/1.1 200 OK", "{text}");
         assert!(text.ends_with("ok\n"), "{text}");
+        let (status, text) =
+            get(admin, &format!("HEAD {health} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"));
+        assert!(status == "HTTP/1.1 200 OK" && text.ends_with("\r\n\r\n"), "{status} {text}");
     }
     assert_eq!(path(admin, "/nothing").0, "HTTP/1.1 404 Not Found");
     let post = "POST /metrics HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";

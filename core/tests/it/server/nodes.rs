@@ -2,6 +2,7 @@
 
 mod growth;
 mod large;
+mod manual;
 mod names;
 mod repair;
 mod scripts;

@@ -74,10 +74,10 @@ pub fn render(seen: &Seen<'_>, settings: &Settings, now: Now, asked: &[Vec<u8>])
     render_under(None, None, seen, settings, now, asked)
 }
 
-/// The same with the feature level in force, on a node that cluster clients may see as a replica of `primary`.
+/// The same with the id and the feature level of the cluster, on a node that cluster clients may see as a replica of `primary`.
 pub(super) fn render_under(
     primary: Option<&Upstream>,
-    level: Option<Level>,
+    cluster: Option<(pinion_shard::ClusterId, Level)>,
     seen: &Seen<'_>,
     settings: &Settings,
     now: Now,
@@ -103,8 +103,8 @@ pub(super) fn render_under(
                 for (field, value) in primary.map_or_else(|| fields(name, seen, settings, now), replica) {
                     let _ = write!(text, "{field}:{value}\r\n");
                 }
-                if let Some(Level(level)) = level.filter(|_| name == "server") {
-                    let _ = write!(text, "feature_level:{level}\r\n");
+                if let Some((id, Level(level))) = cluster.filter(|_| name == "server") {
+                    let _ = write!(text, "feature_level:{level}\r\ncluster_id:{:032x}\r\n", id.0);
                 }
             }
         }

@@ -328,8 +328,8 @@ impl<O: Owner> Context<'_, O> {
         let ticks_per_micro = self.clock.ticks.per_micro();
         let seen = Seen { counters: &counters, tally: &tally, ticks_per_micro, stalls: &stalls.join(",") };
         let primary = self.cluster.upstream();
-        let level = self.owner.register().map(|register| register.level());
-        info::render_under(primary.as_ref(), level, &seen, self.settings, self.clock.now, sections)
+        let cluster = self.owner.cluster_id().zip(self.owner.register().map(|register| register.level()));
+        info::render_under(primary.as_ref(), cluster, &seen, self.settings, self.clock.now, sections)
             + &key_counts
     }
 }

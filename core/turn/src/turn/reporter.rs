@@ -40,7 +40,7 @@ impl Reporter {
             return outbox.wake_at(now.plus_millis(LOOK_MILLIS));
         };
         if core.draw(&mut draw, &mut figures) {
-            self.board.note_outage(self.core, core.owner().outage());
+            self.board.conditions().cores[self.core] = core.owner().condition();
             self.board.answer(self.core, question, CoreFigures { starting, ..figures });
             self.answered = question;
             outbox.wake_at(now.plus_millis(LOOK_MILLIS));

@@ -9,14 +9,14 @@ use super::*;
 
 const ACCOUNTS: u64 = 40;
 
-fn site(place: &Place, name: &str, nodes: u16, offset: u16) -> Site {
+pub(super) fn site(place: &Place, name: &str, nodes: u16, offset: u16) -> Site {
     let port = 12_000 + (std::process::id() % 64) as u16 * 200 + offset;
     let (dir, server) = (place.dir.join(name), Some(place.program.clone()));
     Site::new(&Options { nodes, port, dir, memory: "128MiB".into(), server }, None)
         .expect("its directory can be made")
 }
 
-fn start(site: &Site, nodes: std::ops::Range<usize>, more: &[&str]) -> Vec<Running> {
+pub(super) fn start(site: &Site, nodes: std::ops::Range<usize>, more: &[&str]) -> Vec<Running> {
     let more: Vec<String> = more.iter().map(ToString::to_string).collect();
     let mut running: Vec<_> = nodes.clone().map(|node| site.start(node, &more).expect("it starts")).collect();
     nodes.zip(&mut running).for_each(|(node, it)| site.wait_for(node, it).expect("it serves"));

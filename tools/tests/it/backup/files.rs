@@ -58,7 +58,7 @@ fn damage_is_refused_with_its_place_and_a_restore_resumes_after_the_repair() {
     write_large(&mut node.client, 10);
     let create = format!("backup create --to b --address {}", node.address);
     place.says(&create, "full backup");
-    let all = files(&place.dir.join("b"));
+    let all = ["b/backups", "b/layers"].map(|folder| files(&place.dir.join(folder))).concat();
     assert_eq!(all.len(), 5, "{all:?}");
     for path in &all {
         let (bytes, name) = (

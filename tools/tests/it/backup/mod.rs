@@ -3,6 +3,8 @@
 mod bank;
 mod bucket;
 mod files;
+mod mishaps;
+mod outages;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use pinion_wal::planted;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
@@ -88,7 +88,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 
 /// See the module page. Clones are the same identity.
 #[derive(Clone)]
-pub struct Identity(pub(super) Arc<ServerConfig>);
+pub struct Identity(pub(super) Arc<ServerConfig>, pub(super) Option<u64>);
 
 impl PartialEq for Identity {
     fn eq(&self, other: &Self) -> bool {
@@ -129,13 +129,40 @@ impl Identity {
             let verifier = if lenient { verifier.allow_unauthenticated() } else { verifier };
             builder.with_client_cert_verifier(verifier.build().map_err(|error| refuse_ca(error.to_string()))?)
         };
-        Ok(Self(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own))))))
+        let expiry = expiry_of(&own.cert);
+        Ok(Self(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)))), expiry))
+    }
+
+    /// When its chain of certificates expires, in Unix seconds.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn expiry(&self) -> Option<u64> {
+        self.1
     }
 
     #[doc(hidden)]
     pub fn config(&self) -> Arc<ServerConfig> {
         self.0.clone()
     }
+}
+
+/// The earliest end of validity in a chain. webpki reveals it only in the error for a later time.
+pub(super) fn expiry_of(chain: &[CertificateDer<'_>]) -> Option<u64> {
+    let (never, usage) =
+        (UnixTime::since_unix_epoch(std::time::Duration::MAX), webpki::KeyUsage::server_auth());
+    let expiry = |der| match webpki::EndEntityCert::try_from(der).ok()?.verify_for_usage(
+        &[],
+        &[],
+        &[],
+        never,
+        usage,
+        None,
+        None,
+    ) {
+        Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+        _ => None,
+    };
+    chain.iter().filter_map(expiry).min()
 }
 
 /// A chain of certificates and its key, each from the file that a setting names.

@@ -16,7 +16,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
 
-use super::identity::{Read, certified, refuse, roots};
+use super::identity::{Read, certified, expiry_of, refuse, roots};
 use super::{Files, Identity, IdentityError, provider};
 use crate::protocol::endpoint::Endpoint;
 
@@ -120,6 +120,7 @@ impl NodeIdentity {
             return Err(refuse(CERT, path, format!("other nodes would reject it: {}", explain(&error))));
         }
 
+        let expiry = expiry_of(&own.cert);
         let own = Arc::new(SingleCertAndKey::from(own));
         let mut accepting = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
@@ -133,7 +134,7 @@ impl NodeIdentity {
             .with_webpki_verifier(of_dialed)
             .with_client_cert_resolver(own);
         dialing.resumption = Resumption::disabled();
-        Ok(Self { accepting: Identity(Arc::new(accepting)), dialing: Arc::new(dialing) })
+        Ok(Self { accepting: Identity(Arc::new(accepting), expiry), dialing: Arc::new(dialing) })
     }
 
     /// What those who connect are shown and asked for.

@@ -247,7 +247,7 @@ impl DiskOps {
             }
             DiskOp::MakeDir { path } => {
                 let path = c_path(path)?;
-                let call = FileCall::MakeDir { dir, path: path.as_ptr(), mode: 0o755 };
+                let call = FileCall::MakeDir { dir, path: path.as_ptr(), mode: 0o700 };
                 Prepared::Fly(Work::Path { _path: path }, Some(call))
             }
             DiskOp::List { dir } => Prepared::Done(Done::Names(self.list(&dir)?)),
@@ -275,7 +275,7 @@ impl DiskOps {
         let call = match &mut flying.work {
             Work::Open { path, access, direct, .. } => {
                 let flags = open_flags(*access) | if *direct { libc::O_DIRECT } else { 0 };
-                FileCall::Open { dir, path: path.as_ptr(), flags, mode: 0o644 }
+                FileCall::Open { dir, path: path.as_ptr(), flags, mode: 0o600 }
             }
             Work::Read { fd, buf, len, got } => {
                 let offset = flying.offset.expect("a read has an offset") + *got as u64;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -50,7 +50,8 @@ impl Directory {
             return Err(io::Error::new(ErrorKind::StorageFull, why));
         }
         let (_lock, partial) = (self.lock(id), self.path.join(path_of((id, false))));
-        let file = fs::File::options().write(true).create(offset == 0).truncate(false).open(&partial)?;
+        let file =
+            fs::File::options().write(true).create(offset == 0).truncate(false).mode(0o600).open(&partial)?;
         if file.metadata()?.len() < offset {
             return Err(io::Error::other("it has lost the earlier chunks"));
         }

@@ -1,0 +1,76 @@
+//! Watches the certificates and the free disk space. It has its own thread, because a file system can hang.
+#![expect(clippy::disallowed_methods, reason = "this thread is not a core")]
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pinion_command::mesh::publish::Published;
+use pinion_host::config::Live;
+use pinion_host::observe::board::Board;
+use pinion_host::observe::logging::NODE;
+use rustls::pki_types::UnixTime;
+use tracing::warn;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const DAY_SECONDS: u64 = 86_400;
+/// The warnings begin this many days before a certificate expires.
+const WARNING_DAYS: u64 = 30;
+
+/// The text changes once a day.
+fn expiry_warning((setting, expiry): (&str, u64), now: u64) -> Option<String> {
+    let state = match expiry.checked_sub(now).map(|seconds| seconds / DAY_SECONDS) {
+        Some(WARNING_DAYS..) => return None,
+        Some(0) => "expires within a day".to_owned(),
+        Some(days) => format!("expires within {} days", days + 1),
+        None => format!("expired {} days ago, so new connections fail", (now - expiry) / DAY_SECONDS),
+    };
+    Some(format!("the certificate in {setting} {state}. Renew it, and send SIGHUP to the server"))
+}
+
+fn certificates(live: &Live) -> Vec<(&'static str, u64)> {
+    let of_node = live.tls.node_identity.as_ref().map(|it| it.accepting());
+    let all = [("tls-cert-file", live.tls.identity.as_ref()), ("nodes-tls-cert-file", of_node)];
+    all.into_iter().filter_map(|(setting, identity)| Some((setting, identity?.expiry()?))).collect()
+}
+
+/// Starts the thread, unless there is nothing to watch.
+pub(crate) fn start(
+    data_dir: PathBuf,
+    live: Published<Live>,
+    board: Option<Arc<Board>>,
+) -> std::io::Result<()> {
+    if board.is_none() && certificates(&live.newest()).is_empty() {
+        return Ok(());
+    }
+    let mut logged = Vec::new();
+    let run = move || loop {
+        let (certificates, now) = (certificates(&live.newest()), UnixTime::now().as_secs());
+        let warnings = Vec::from_iter(certificates.iter().filter_map(|it| expiry_warning(*it, now)));
+        for line in warnings.iter().filter(|line| !logged.contains(*line)) {
+            warn!(target: NODE, "{line}");
+        }
+        logged = warnings;
+        if let Some(board) = &board {
+            board.conditions().certificates = certificates;
+            let space = rustix::fs::statvfs(&data_dir).ok();
+            board.conditions().space = space.map(|it| (it.f_bavail * it.f_frsize, it.f_blocks * it.f_frsize));
+        }
+        std::thread::sleep(INTERVAL);
+    };
+    std::thread::Builder::new().name("monitor".to_owned()).spawn::<_, ()>(run).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_begin_30_days_before_the_expiry() {
+        let on_day = |day: u64| expiry_warning(("file", 100 * DAY_SECONDS), day * DAY_SECONDS + 1);
+        assert_eq!(on_day(69), None);
+        for (day, words) in [(70, "within 30 days"), (99, "within a day"), (102, "expired 2 days ago")] {
+            assert!(on_day(day).unwrap().contains(words), "{day}");
+        }
+    }
+}
