@@ -134,6 +134,8 @@
 //! | `streamed-reply-holds-memtables` | a slow client keeps flushed memtables in memory |
 //! | `extended-lock-passes` | a script gets an undeclared key of its own core although another claim has it |
 //! | `outage-unreported` | a node that cannot serve looks healthy |
+//! | `balance-interrupts-steps` | a leadership moves for balance while a command runs in steps |
+//! | `members-fetched-singly` | an intersection needs a round trip for each member on another node |
 //! | `steps-look-like-outage` | a write times out while a command on its key runs in steps |
 //! | `undo-missing` | a command that fails inside MULTI keeps its writes |
 //! | `large-reads-not-queued` | the 17th read that waits for memory is refused |

@@ -227,7 +227,13 @@ impl Leadership {
         }
         let has_led_long = group.ready_before(Mono(now.0.saturating_sub(HAND_OVER_AFTER_MS * 1_000_000)));
         let is_due = has_led_long && now >= self.next_transfer && group.configuration.is_settled();
-        Self::betters(group, env).find(|voter| is_due && may_succeed(voter))
+        // A command that runs in steps would begin again. Only an operator's choice does not wait for it.
+        let may_interrupt = |voter| {
+            !group.has_spills()
+                || group.configuration.pinned() == Some(voter)
+                || crate::planted::is("balance-interrupts-steps")
+        };
+        Self::betters(group, env).find(|voter| is_due && may_succeed(voter) && may_interrupt(*voter))
     }
 
     /// Whether this replica should take or give up the leadership.

@@ -155,6 +155,44 @@ fn copies_in_steps_hold_back_no_command_that_runs_alone() {
     assert!(copiers.into_iter().all(|client| scene.cluster.take_received(client) == Some(Vec::new())));
 }
 
+#[test]
+fn a_leadership_returns_only_after_a_copy_in_steps() {
+    let (mut scene, _) = scene();
+    assert_eq!(scene.ask(2, "CONFIG SET drained yes"), "+OK");
+    scene.wait(1_000);
+    scene.cluster.node(0).unwrap().machines().for_each(|core| core.use_small_steps());
+    let copier = start_slowly(&mut scene, "COPY @1 @2 REPLACE");
+    assert_eq!(scene.ask(2, "CONFIG SET drained no"), "+OK");
+    scene.pass(5_000);
+    assert!(keys_led(&mut scene.cluster, 2).is_empty());
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 0));
+    assert_eq!(scene.replies(copier).unwrap(), ":1");
+    assert!(scene.cluster.run_until(MILLIS, |cluster| !keys_led(cluster, 2).is_empty()));
+}
+
+#[test]
+fn intersections_on_other_nodes_need_few_round_trips() {
+    let mut scene = Scene::new(427);
+    let members = |prefix| String::from_iter((0..500).map(|number| format!("{prefix} member-{number}")));
+    scene.ask(1, &format!("SADD @1{0}, SADD @2{0}, ZADD {{@2}}z{1}", members(""), members(" 1")));
+    let mut nanos = |command, reply| {
+        let begun = scene.cluster.now();
+        assert_eq!(scene.ask(0, command), reply);
+        scene.cluster.now().nanos_since(begun)
+    };
+    // A union looks nothing up.
+    let union = nanos("SUNIONSTORE @0 @1 @2", ":500");
+    for (command, reply) in [
+        ("SINTERCARD 2 @1 @2", ":500"),
+        ("ZINTERSTORE @0 2 @1 {@2}z", ":500"),
+        ("ZINTERCARD 2 {@2}z @1 LIMIT 400", ":400"),
+        ("ZDIFF 2 {@2}z @1", "*0"),
+    ] {
+        let taken = nanos(command, reply);
+        assert!(taken < 4 * union, "{command} took {taken} ns, and the union {union} ns");
+    }
+}
+
 /// A MULTI block computes its result in memory.
 #[test]
 fn commands_store_the_same_result_in_steps_as_in_memory() {
@@ -251,6 +289,8 @@ fn bugs_with_large_copies_are_caught() {
         ("steps-look-like-outage", "a_write_waits_beyond_its_timeout_and_holds_back_no_later_read"),
         ("shared-lock-waits-for-steps", "a_write_waits_beyond_its_timeout_and_holds_back_no_later_read"),
         ("shared-lock-outlives-commit", "a_reader_runs_again_if_the_copy_commits_under_its_lock"),
+        ("balance-interrupts-steps", "a_leadership_returns_only_after_a_copy_in_steps"),
+        ("members-fetched-singly", "intersections_on_other_nodes_need_few_round_trips"),
         ("steps-share-a-lane", "copies_in_steps_hold_back_no_command_that_runs_alone"),
         ("copying-block-batched", "a_block_that_copies_keeps_its_write_limit_in_a_long_pipeline"),
     ] {

@@ -116,7 +116,7 @@ async fn combine(tx: &mut Tx, operator: Operator, keys: Sequence<'_, Key<'_>>, s
 
 /// Passes on the members of `first` that are in all of the others, or in none of them.
 async fn filter(tx: &mut Tx, first: &Set<'_>, others: &[Set<'_>], in_all: bool, sink: Sink<'_>) -> Done {
-    if tx.is_session() && !first.is_short() {
+    if tx.is_session() {
         return Box::pin(filter_windows(tx, first, others, in_all, sink)).await;
     }
     let mut members = if first.is_short() { first.members(tx)? } else { first.entries(tx, 0)?.into() };
@@ -141,7 +141,16 @@ async fn filter_windows(
     in_all: bool,
     sink: Sink<'_>,
 ) -> Done {
-    let mut entries = first.entries(tx, 0)?;
+    // A short set keeps the order of its members.
+    let mut entries = if first.is_short() {
+        let (mut members, mut listed) = (first.members(tx)?, Vec::new());
+        while let Some(member) = members.next(tx).await? {
+            listed.push(member);
+        }
+        Entries::Listed(listed.into_iter())
+    } else {
+        first.entries(tx, 0)?
+    };
     while let mut window = entries.next_window(tx).await?
         && !window.is_empty()
     {

@@ -1,6 +1,7 @@
 //! Union, intersection and difference. An input is a sorted set, or a set whose scores are all 1.
 
 mod steps;
+mod windows;
 
 use std::collections::BTreeMap;
 
@@ -85,6 +86,8 @@ impl Aggregate {
     }
 }
 
+type Weighted<'k> = (Input<'k>, f64);
+
 enum Input<'k> {
     Sorted(SortedSet<'k>),
     Plain(Set<'k>),
@@ -152,7 +155,7 @@ async fn open<'k>(
     inputs: Inputs<'k>,
     combination: Combination,
     held: &mut Held,
-) -> Done<Vec<(Input<'k>, f64)>> {
+) -> Done<Vec<Weighted<'k>>> {
     let mut opened = Vec::new();
     for (key, weight) in inputs.iter() {
         opened.push((Input::open(tx, key, held).await?, weight));
@@ -166,7 +169,7 @@ async fn open<'k>(
 /// The score of a member of the first input in an intersection or a difference, if it has one.
 async fn filter(
     tx: &mut Tx,
-    others: &[(Input<'_>, f64)],
+    others: &[Weighted<'_>],
     combination: Combination,
     mut total: f64,
     member: &[u8],
@@ -183,6 +186,35 @@ async fn filter(
     Ok(Some(total))
 }
 
+/// Passes each score and member of an intersection or a difference to `each`, until it returns false.
+async fn filter_all(
+    tx: &mut Tx,
+    mut inputs: Vec<Weighted<'_>>,
+    combination: Combination,
+    mut each: impl AsyncFnMut(&mut Tx, f64, &[u8]) -> Done<bool>,
+) -> Done {
+    if inputs.is_empty() {
+        return Ok(());
+    }
+    if tx.is_session() && !crate::planted::is("members-fetched-singly") {
+        return Box::pin(windows::filter_windows(tx, &inputs, combination, each)).await;
+    }
+    let (first, weight) = inputs.remove(0);
+    let pass = async |tx: &mut Tx, score: f64, member: &[u8]| match filter(
+        tx,
+        &inputs,
+        combination,
+        or_zero(score * weight),
+        member,
+    )
+    .await?
+    {
+        Some(score) => each(tx, score, member).await,
+        None => Ok(true),
+    };
+    first.for_each(tx, pass).await
+}
+
 /// The members of a result by sort key. The scores are kept apart, because a reply shows a negative zero.
 type Ordered = BTreeMap<Vec<u8>, f64>;
 
@@ -194,7 +226,7 @@ const fn member_bytes(member: &[u8]) -> usize {
 /// The score of each member in a union.
 async fn unite(
     tx: &mut Tx,
-    inputs: Vec<(Input<'_>, f64)>,
+    inputs: Vec<Weighted<'_>>,
     aggregate: Aggregate,
     held: &mut Held,
 ) -> Done<Gradual<BTreeMap<Vec<u8>, f64>>> {
@@ -237,23 +269,18 @@ async fn order(
 
 async fn combine(tx: &mut Tx, inputs: Inputs<'_>, combination: Combination) -> Done<Gradual<Ordered>> {
     let mut held = Held::default();
-    let mut inputs = open(tx, inputs, combination, &mut held).await?;
+    let inputs = open(tx, inputs, combination, &mut held).await?;
     if let Combination::Union(aggregate) = combination {
         let mut totals = unite(tx, inputs, aggregate, &mut held).await?;
         return order(tx, std::mem::take(&mut *totals).into_iter(), &held).await;
     }
     let mut members = tx.gradual::<Vec<_>>();
-    if !inputs.is_empty() {
-        let (first, weight) = inputs.remove(0);
-        let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
-            if let Some(score) = filter(tx, &inputs, combination, or_zero(score * weight), member).await? {
-                held.add(tx, SCORE_BYTES + member.len())?;
-                members.push((member.to_vec(), score));
-            }
-            Ok(true)
-        };
-        first.for_each(tx, add).await?;
-    }
+    let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
+        held.add(tx, SCORE_BYTES + member.len())?;
+        members.push((member.to_vec(), score));
+        Ok(true)
+    };
+    filter_all(tx, inputs, combination, add).await?;
     order(tx, std::mem::take(&mut *members).into_iter(), &held).await
 }
 
@@ -287,15 +314,12 @@ pub(super) async fn zcombinestore(tx: &mut Tx, arguments: ZCombineStore<'_>) -> 
 
 pub(super) async fn zintercard(tx: &mut Tx, ZInterCard { inputs, limit }: ZInterCard<'_>) -> Done {
     let (combination, mut count) = (Combination::Intersection(Aggregate::Sum), 0);
-    let mut inputs = Box::pin(open(tx, inputs, combination, &mut Held::default())).await?;
-    if !inputs.is_empty() {
-        let (first, _) = inputs.remove(0);
-        let add = async |tx: &mut Tx, score: f64, member: &[u8]| {
-            count += u64::from(filter(tx, &inputs, combination, score, member).await?.is_some());
-            Ok(limit == 0 || count < limit)
-        };
-        Box::pin(first.for_each(tx, add)).await?;
-    }
+    let inputs = Box::pin(open(tx, inputs, combination, &mut Held::default())).await?;
+    let add = async |_: &mut Tx, _: f64, _: &[u8]| {
+        count += 1;
+        Ok(limit == 0 || count < limit)
+    };
+    Box::pin(filter_all(tx, inputs, combination, add)).await?;
     tx.reply(count as i64)
 }
 

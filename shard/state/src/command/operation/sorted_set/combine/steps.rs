@@ -1,24 +1,10 @@
 //! Stores a combination of any size, in a command that [spills](Tx::spill).
 
-use super::{Aggregate, Combination, Held, Input, ZCombineStore, filter, open, or_zero};
-use crate::command::operation::dictionary::{Entries, Entry, inconsistent};
-use crate::command::operation::sorted_set::storage::{Builder, score_of};
+use super::windows::{entries, filter_windows, weighted_score};
+use super::{Aggregate, Combination, Held, Weighted, ZCombineStore, open};
+use crate::command::operation::dictionary::inconsistent;
+use crate::command::operation::sorted_set::storage::Builder;
 use crate::command::tx::{Done, Sorter, Tx};
-
-type Weighted<'k> = (Input<'k>, f64);
-
-/// The members in the order of their rows, so that lookups in other inputs reach the same blocks.
-fn entries<'i>(tx: &Tx, (input, _): &'i Weighted<'_>) -> Done<Entries<'i>> {
-    match input {
-        Input::Sorted(set) => set.entries(tx, 0),
-        Input::Plain(set) => set.entries(tx, 0),
-    }
-}
-
-fn weighted_score((input, weight): &Weighted<'_>, entry: &Entry) -> Done<f64> {
-    let score = if matches!(input, Input::Sorted(_)) { score_of(&entry.value)? } else { 1.0 };
-    Ok(or_zero(score * weight))
-}
 
 pub(super) async fn store(tx: &mut Tx, arguments: ZCombineStore<'_>, event: &'static str) -> Done {
     let ZCombineStore { destination, inputs, combination } = arguments;
@@ -26,26 +12,10 @@ pub(super) async fn store(tx: &mut Tx, arguments: ZCombineStore<'_>, event: &'st
     let mut result = Builder::new(tx, destination);
     if let Combination::Union(aggregate) = combination {
         unite(tx, &inputs, aggregate, Sorter::new(tx, destination), &mut result).await?;
-    } else if let [first, others @ ..] = &inputs[..] {
-        let mut entries = entries(tx, first)?;
-        while let window = entries.next_window(tx).await?
-            && !window.is_empty()
-        {
-            for (other, _) in others {
-                match other {
-                    Input::Sorted(set) => set.fetch(tx, &window).await?,
-                    Input::Plain(set) => set.fetch(tx, &window).await?,
-                }
-            }
-            for entry in window {
-                if let Some(score) =
-                    filter(tx, others, combination, weighted_score(first, &entry)?, &entry.field).await?
-                {
-                    result.add(tx, score, &entry.field).await?;
-                }
-            }
-            tx.spill_if_due().await?;
-        }
+    } else {
+        let add =
+            async |tx: &mut Tx, score: f64, member: &[u8]| result.add(tx, score, member).await.map(|()| true);
+        filter_windows(tx, &inputs, combination, add).await?;
     }
     result.store(tx, event).await
 }
