@@ -56,6 +56,8 @@ impl Scene {
             .iter_mut()
             .enumerate()
             .for_each(|(node, it)| site.wait_for(node, it).expect("it serves"));
+        // The admin port opens after the client port.
+        await_text("metrics on http://", || self.log());
         self.await_metric("pinion_ready 1");
     }
 
