@@ -158,12 +158,18 @@ pub(super) fn verify(ListOptions { from, access }: &ListOptions) -> Result<(Stri
 /// The last point before each change of the cluster. A wrong server may have claimed the destination.
 fn last_of_other_clusters(repository: &Repository, names: &[Name]) -> Result<Vec<Name>, String> {
     let (mut found, mut later_cluster) = (Vec::new(), None);
+    let last_before_claim = repository.last_before_claim()?;
     for run in names.chunk_by(|_, next| next.folder == Folder::Archive).rev() {
         let name = &run[run.len() - 1];
         let cluster = match repository.read(name) {
             Ok(point) => point.cluster,
             Err(why) if repository.store.is_unavailable() => {
                 return Err(format!("{why}. Nothing was deleted"));
+            }
+            Err(why) if name.id.as_bytes() <= &last_before_claim[..] => {
+                return Err(format!(
+                    "{why}. It may be the last point of another cluster, so nothing was deleted. --other-clusters deletes it"
+                ));
             }
             Err(_) => continue,
         };

@@ -18,7 +18,7 @@ use super::layer::Layer;
 use super::store::Store;
 
 const ID_TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
-/// An empty object in this folder names the cluster whose backups these are.
+/// An object in this folder names the cluster whose backups these are. It holds the id of the newest earlier point.
 const CLUSTER_FOLDER: &str = "cluster";
 /// No chain that this program writes is longer.
 const CHAIN_POINTS_MAX: usize = 1 << 16;
@@ -134,7 +134,8 @@ impl Repository {
         if let Some(id) = cluster
             && owners()?.is_empty()
         {
-            self.store.put(&marker(id), Vec::new())?;
+            let newest = self.names(&[Folder::Backups, Folder::Archive])?.pop();
+            self.store.put(&marker(id), newest.map(|name| name.id.into_bytes()).unwrap_or_default())?;
         }
         // Another cluster may have claimed it at the same time.
         let Some(other) = owners()?.into_iter().find(|owner| Some(*owner) != cluster) else { return Ok(()) };
@@ -145,6 +146,13 @@ impl Repository {
             self.store.location,
             self.store.describe(&marker(other))
         ))
+    }
+
+    /// The id of the newest point from before the claim. It is empty if there was none.
+    pub fn last_before_claim(&self) -> Result<Vec<u8>, String> {
+        self.store.list(CLUSTER_FOLDER)?.iter().try_fold(Vec::new(), |last, owner| {
+            Ok(last.max(self.store.get(&format!("{CLUSTER_FOLDER}/{owner}"), envelope::BYTES_MAX)?))
+        })
     }
 
     /// Stores an object, and returns its size.

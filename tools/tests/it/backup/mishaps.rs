@@ -113,6 +113,19 @@ fn prune_keeps_the_last_point_from_before_a_claim() {
 }
 
 #[test]
+fn prune_keeps_a_point_of_another_cluster_that_it_cannot_read() {
+    let Some(place) = Place::new("backup-unreadable") else { return };
+    let [old, new] = ["old", "new"].map(|name| place.start(name));
+    std::fs::write(place.dir.join("key"), KeyRing::with_key([1; 32]).to_text()).unwrap();
+    place.says(&format!("backup create --to b --encryption-key-file key --address {}", old.address), "full");
+    std::fs::remove_dir_all(place.dir.join("b/cluster")).unwrap();
+    place.says(&format!("backup create --full --to b --address {}", new.address), "full backup");
+    let prune = "backup prune --from b --before 2999-01-01T00:00:00Z";
+    place.fails(prune, "so nothing was deleted");
+    place.says(&format!("{prune} --other-clusters"), "deleted 1 restore points");
+}
+
+#[test]
 fn a_backup_after_a_rotation_needs_no_old_key() {
     let Some(place) = Place::new("backup-old-key") else { return };
     let (mut node, mut ring) = (place.start("data"), KeyRing::with_key([1; 32]));
