@@ -40,6 +40,8 @@ pub struct Slab {
 struct Inner {
     /// Free regions go back to the kernel while more than this is mapped.
     kept_bytes: usize,
+    /// The part of `kept_bytes` that its owner uses outside the slab.
+    heap_bytes: usize,
     source: Regions,
     /// Regions in use, and pieces too large for one; a free number holds `None`.
     regions: Vec<Option<Memory>>,
@@ -52,7 +54,7 @@ struct Inner {
 impl Default for Inner {
     fn default() -> Self {
         let (source, regions, free) = Default::default();
-        Self { kept_bytes: KEPT_BYTES, source, regions, free, used_bytes: 0, mapped_bytes: 0 }
+        Self { kept_bytes: KEPT_BYTES, heap_bytes: 0, source, regions, free, used_bytes: 0, mapped_bytes: 0 }
     }
 }
 
@@ -116,6 +118,13 @@ impl Slab {
     pub(crate) fn change_kept_bytes(&self, from: usize, to: usize) {
         let kept = self.inner.borrow().kept_bytes;
         self.set_kept_bytes(kept.saturating_sub(from) + to);
+    }
+
+    /// Keeps less free memory, because its owner spends so much of the same budgets on the heap.
+    pub(crate) fn set_heap_bytes(&self, bytes: usize) {
+        let mut inner = self.inner.borrow_mut();
+        inner.heap_bytes = bytes;
+        inner.give_back();
     }
 
     /// Maps memory until `bytes` are mapped, as far as they may be kept, and has the kernel find and zero it now: its first
@@ -184,7 +193,7 @@ impl Inner {
 
     /// Gives free regions back to the kernel, the last ones first, as long as too much is mapped.
     fn give_back(&mut self) {
-        while self.mapped_bytes > self.kept_bytes
+        while self.mapped_bytes + self.heap_bytes > self.kept_bytes
             && let Some((region, _)) = self.free[TOP].pop_last()
         {
             self.unmap(region);

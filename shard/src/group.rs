@@ -24,7 +24,7 @@ mod propose;
 pub(crate) mod replica_reads;
 mod state;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod upkeep;
 mod vacating;
 mod vouching;

@@ -109,6 +109,7 @@
 //! | `failed-checkpoint-ignored` | a core judges its disk only by its log, its flushes and its reads |
 //! | `unheard-voter-written-off` | a new leader abandons a hand-over before a healthy voter has answered |
 //! | `full-disk-made-heir` | a leader that leaves its group keeps handing it to a voter with a full disk |
+//! | `unstaged-leader-stays` | a range stays fenced because only the leader of the target lacks its rows |
 //! | `hopeless-fence` | a hand-over pauses its source although no quorum can make a checkpoint |
 //! | `failing-tables-ignored` | a core whose flushes fail with I/O errors keeps its leaderships |
 //! | `hung-tables-unnoticed` | a core keeps its leaderships while reads or writes of its tables hang |
@@ -136,6 +137,7 @@
 //! | `outage-unreported` | a node that cannot serve looks healthy |
 //! | `balance-interrupts-steps` | a leadership moves for balance while a command runs in steps |
 //! | `members-fetched-singly` | an intersection needs a round trip for each member on another node |
+//! | `collector-pins-memtables` | a pass of the garbage collector keeps flushed memtables in memory |
 //! | `steps-look-like-outage` | a write times out while a command on its key runs in steps |
 //! | `undo-missing` | a command that fails inside MULTI keeps its writes |
 //! | `large-reads-not-queued` | the 17th read that waits for memory is refused |
@@ -221,6 +223,10 @@ mod tests {
             (
                 "shared-tail-repeated",
                 &["consensus::node::tests::logs_that_diverge_after_many_uncommitted_entries_elect_a_leader"],
+            ),
+            (
+                "collector-pins-memtables",
+                &["groups::reclamation::elements::tests::a_pass_ends_when_its_memtable_is_flushed"],
             ),
             ("ceiling-ignored", &["clock::tests::nothing_is_issued_beyond_the_bound_on_the_time"]),
             ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),

@@ -418,6 +418,7 @@ impl Cache {
         ) {
             partition.meta.put(meta.clone(), std::ptr::null(), entry, USES_MAX);
         }
+        self.slab.set_heap_bytes(inner.meta_used);
         meta
     }
 
@@ -505,6 +506,7 @@ impl Cache {
         let Some(meta) = partition.meta.item.take() else { return };
         let mut inner = self.inner.borrow_mut();
         inner.remove(partition.meta.entry.get());
+        self.slab.set_heap_bytes(inner.meta_used);
         if meta.cached_blocks.get() > 0 {
             inner.leaving.push_back(meta);
         }

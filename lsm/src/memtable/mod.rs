@@ -184,6 +184,11 @@ impl Memtable {
         }
     }
 
+    /// Whether it holds memory that no budget counts.
+    pub fn has_left_budget(&self) -> bool {
+        self.share.get() == 0 && self.bytes() > 0
+    }
+
     /// Counts no longer, although readers may hold it for a while.
     pub fn leave_budget(&self) {
         self.budgeted.set(self.budgeted.get() - self.share.take());

@@ -48,6 +48,14 @@ impl View {
             .unwrap_or_else(|miss| Get::OnDisk(self.memtables.probe(key, hash, self.at, &self.version, miss)))
     }
 
+    /// Whether it keeps a flushed memtable in memory. A reader that can continue with another view should do so.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pins_flushed_rows(&self) -> bool {
+        let Memtables { active, sealed, .. } = &self.memtables;
+        active.has_left_budget() || sealed.iter().any(|it| it.memtable.has_left_budget())
+    }
+
     /// Like [`Tree::cursor`].
     #[must_use]
     pub fn cursor(&self, range: KeyRange<'_>) -> Cursor {

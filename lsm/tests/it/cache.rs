@@ -84,3 +84,16 @@ fn a_hot_tree_keeps_no_more_than_its_ceiling_of_what_another_needs() {
         assert!((130..=152).contains(&held[0]) && held[1] > 40, "{held:?} rows");
     }
 }
+
+/// O1
+#[test]
+fn the_slab_gives_up_free_regions_for_indexes_on_the_heap() {
+    let (mut world, [tree, _]) = two_trees();
+    let cache = world.engine.cache().clone();
+    cache.resize(4 << 20);
+    world.engine.set_memtable_bytes_max(12 << 20);
+    world.engine.warm(16 << 20);
+    assert_eq!(cache.slab().mapped_bytes(), 16 << 20);
+    read(&mut world, &tree, 0, false);
+    assert_eq!(cache.slab().mapped_bytes(), 14 << 20);
+}

@@ -18,7 +18,7 @@ use crate::{
     SetWhen, Stamp,
 };
 
-struct Still;
+pub(crate) struct Still;
 
 impl Ticks for Still {
     fn now(&self) -> u64 {

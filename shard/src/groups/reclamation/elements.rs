@@ -190,6 +190,12 @@ enum Use {
 }
 
 impl Sweeper {
+    /// Under load, a whole pass takes many seconds. It must not keep flushed memtables for that long (O1).
+    fn is_done(&self, bytes: usize) -> bool {
+        bytes >= PAGE_BYTES_MAX
+            || self.view.pins_flushed_rows() && !crate::planted::is("collector-pins-memtables")
+    }
+
     async fn pass(self, mut from: Vec<u8>) -> Result<Pass, ReadError> {
         let end = prefix_end(&[REDIS_KEYSPACE.elements().kind]);
         let mut pass = Pass {
@@ -244,7 +250,7 @@ impl Sweeper {
                 break;
             } else if matches!(used, Use::Garbage) {
                 while let Some(row) = cursor.next().await?.filter(|row| row.key.starts_with(&prefix)) {
-                    if names.len() >= rows_left || bytes >= PAGE_BYTES_MAX {
+                    if names.len() >= rows_left || self.is_done(bytes) {
                         from = row.key.to_vec();
                         break;
                     }
@@ -259,7 +265,7 @@ impl Sweeper {
                 let reclaim = Reclaim { key, generation: generation.0, bytes: value_bytes as u64, names };
                 pass.batch.push_operation(reclaim.encode().as_operation());
             }
-            if rows_left == 0 || bytes >= PAGE_BYTES_MAX {
+            if rows_left == 0 || self.is_done(bytes) {
                 break;
             }
             self.spawner.pace().await;
@@ -297,5 +303,54 @@ impl Sweeper {
                 .await?
                 .map_or(Use::Garbage, |(_, cell): (_, OwnedCell)| judge(cell.borrow())),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pinion_lsm::{Boundary, Cache, Cell, Engine, TreeId};
+    use pinion_wal::LogIndex;
+    use pinion_wal::disk::sim::{Faults, SimDisk};
+    use pinion_wal::disk::{Disk, block_on, run_until};
+    use pinion_wal::task::Tasks;
+
+    use super::*;
+    use crate::group::tests::Still;
+
+    /// O1
+    #[test]
+    fn a_pass_ends_when_its_memtable_is_flushed() {
+        let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+        let mut tasks = Tasks::new(std::rc::Rc::new(Still));
+        let (spawner, snapshot) = (tasks.spawner(), Timestamp(1));
+        let engine = Engine::new(disk.clone(), spawner.clone(), Cache::new(0), Default::default());
+        let (tree, _) = block_on(&disk, &mut sim, Some(&mut tasks), engine.open_tree(TreeId(16))).unwrap();
+        for key in [b"a", b"b", b"c"] {
+            let row = [element_prefix(REDIS_KEYSPACE, &Key::new(key), snapshot), vec![1]].concat();
+            tree.put(&row, Tree::hash(&row), snapshot, Cell::Inline(b"garbage"));
+        }
+        let sweeper = || Sweeper {
+            tree: tree.clone(),
+            view: tree.view(snapshot),
+            snapshot,
+            marks: FlushMarks::default(),
+            databases: DatabaseMap::default(),
+            spawner: spawner.clone(),
+            time_ms: 0,
+            swept_ms: 0,
+        };
+        let early = sweeper();
+        tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+        for second in 1..10 {
+            engine.tick(Mono(0).plus_millis(second * 1_000));
+            assert!(run_until(&disk, &mut sim, Some(&mut tasks), std::future::pending::<()>()).is_err());
+        }
+        assert_eq!(tree.flushed_index(), LogIndex(1));
+        let mut from = Some(REDIS_KEYSPACE.elements().prefix().to_vec());
+        for (sweeper, deletions) in [(early, 1), (sweeper(), 2)] {
+            let pass = block_on(&disk, &mut sim, Some(&mut tasks), sweeper.pass(from.unwrap())).unwrap();
+            assert_eq!(pass.batch.count(), deletions);
+            from = pass.next;
+        }
     }
 }
