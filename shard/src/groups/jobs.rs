@@ -27,6 +27,8 @@ const REPEAT_MS: u64 = 50;
 const LINGER_LOOK_MS: u64 = 500;
 /// A healthy new replica can take seconds to begin its copy or to be promoted, however short `dead-after` is.
 const STALL_MS_MIN: u64 = 10_000;
+/// The leader of a target waits this long for its own checkpoint, once a majority of the others has theirs.
+const OWN_CHECKPOINT_MS_MAX: u64 = 200;
 
 /// What a replica remembers of its part in jobs.
 #[derive(Default)]
@@ -63,6 +65,7 @@ enum Wait {
     Replicas(u64, u64),
     Fence(u64),
     Decision(u64),
+    OwnCheckpoint(u64),
     Retirement,
 }
 
@@ -360,6 +363,11 @@ impl Jobs {
         } else if is_placed && self.staging.is_staged(group, id) {
             let (adopt, source) = apply.adoption(checkpoint.filter(|checkpoint| checkpoint.job == id)?)?;
             self.propose_step(group, env, &adopt, Some(&source), out);
+        } else if let Some(heir) = self.staging.abler_leader(group, id).filter(|_| is_placed)
+            && self.waited_ms(Wait::OwnCheckpoint(id), env.now.mono) >= OWN_CHECKPOINT_MS_MAX
+        {
+            // This node's replica of the source lags or is in repair, and the range would stay fenced meanwhile.
+            env.hand_over_to(group, heir);
         }
         None
     }

@@ -215,6 +215,20 @@ fn a_split_that_no_quorum_can_store_does_not_pause_its_range() {
     assert!(scene.catalog().jobs[&job].abandon.as_ref().is_some_and(|why| why.contains("working disk")));
 }
 
+/// New groups take turns in their first leader, so node 2 leads one of the targets.
+#[test]
+fn splits_succeed_while_a_replica_of_their_source_is_in_repair() {
+    let mut cluster = with_slow_snapshots(3, |cluster| cluster.crash(2, Pattern::Nothing));
+    cluster.restart(2);
+    let mut scene = super::transactions::Scene::of(cluster, Default::default());
+    scene.wait(1_000);
+    for slot in [16_300, 16_250, 16_200, 16_150, 16_100, 16_050] {
+        scene.run(&super::ranges::split(slot));
+    }
+    assert!(scene.catalog().jobs.values().all(|job| job.abandon.is_none()));
+    assert_eq!(scene.ask(2, "STRLEN {a}0"), ":20000");
+}
+
 /// D6
 #[test]
 fn a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot() {
@@ -252,6 +266,7 @@ fn lasting_outages_are_caught() {
         ("needed-snapshot-throttled", "a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled"),
         ("unheard-voter-written-off", "a_split_ends_well_beside_one_full_disk"),
         ("full-disk-made-heir", "a_leader_leaves_its_group_beside_a_full_disk"),
+        ("unstaged-leader-stays", "splits_succeed_while_a_replica_of_their_source_is_in_repair"),
         ("hopeless-fence", "a_split_that_no_quorum_can_store_does_not_pause_its_range"),
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),

@@ -75,16 +75,28 @@ impl Staging {
         self.staged.push((from, job));
     }
 
-    /// Whether a quorum has the rows of a job on its disks, this leader included. A follower that lacks the
-    /// target's own rows does not count, because it could not apply `Adopt`.
-    pub(super) fn is_staged(&self, group: &Group, job: u64) -> bool {
-        let staged = self.staged.iter().filter(|(_, staged)| *staged == job).map(|(from, _)| *from);
-        let counts = |from: &ReplicaId| {
+    /// The followers that have the rows of a job on their disks. One that lacks the target's own rows does not
+    /// count, because it could not apply `Adopt`.
+    fn staged_followers(&self, group: &Group, job: u64) -> impl Iterator<Item = ReplicaId> {
+        let staged = self.staged.iter().filter(move |(_, staged)| *staged == job).map(|(from, _)| *from);
+        staged.filter(|from| {
             group.has_copy(*from, group.node.committed()) || planted::is("staged-without-own-rows")
-        };
+        })
+    }
+
+    /// Whether a quorum has these rows, this leader included.
+    pub(super) fn is_staged(&self, group: &Group, job: u64) -> bool {
         group.machine.apply.has_rows_of(job)
             && !group.needs_repair()
-            && group.node.is_quorum(staged.filter(counts))
+            && group.node.is_quorum(self.staged_followers(group, job))
+    }
+
+    /// A follower that could log `Adopt` as the leader, because a majority has these rows without this replica.
+    pub(super) fn abler_leader(&self, group: &Group, job: u64) -> Option<ReplicaId> {
+        let voters = &group.configuration.voters;
+        let staged = || self.staged_followers(group, job).filter(|it| voters.contains(it));
+        let is_majority = staged().count() > voters.len() / 2 && !planted::is("unstaged-leader-stays");
+        staged().find(|&it| is_majority && group.may_succeed(it))
     }
 
     fn collect_checkpoint(&mut self, group: &mut Group, env: &mut Env) -> Option<u64> {
