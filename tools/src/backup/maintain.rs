@@ -168,7 +168,7 @@ fn last_of_other_clusters(repository: &Repository, names: &[Name]) -> Result<Vec
             }
             Err(why) if name.id.as_bytes() <= &last_before_claim[..] => {
                 return Err(format!(
-                    "{why}. It may be the last point of another cluster, so nothing was deleted. --other-clusters deletes it"
+                    "{why}. It may be the last point of another cluster, so nothing was deleted. --other-clusters deletes all such points"
                 ));
             }
             Err(_) => continue,
