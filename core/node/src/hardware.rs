@@ -6,12 +6,12 @@ use pinion_host::config::{Hardware, Resources};
 use pinion_host::host::pin;
 use rustix::process::{Resource, getrlimit};
 
-use super::cgroup;
+use super::{cgroup, topology};
 
 /// The CPUs of the affinity mask, and the tightest limit on memory.
 #[must_use]
 pub fn look() -> Hardware {
-    resources().hardware
+    Hardware { cpus: pin::available(), ..resources().hardware }
 }
 
 /// All limits of the machine, the control groups and the process.
@@ -21,14 +21,15 @@ pub fn resources() -> Resources {
         [Resource::As, Resource::Data].into_iter().filter_map(|of| getrlimit(of).current).min();
     Resources {
         permitted_cpus: pin::permitted(),
-        ..combine(pin::available(), address_space, &|path| std::fs::read_to_string(path).ok())
+        ..combine(&pin::available(), address_space, &|path| std::fs::read_to_string(path).ok())
     }
 }
 
-fn combine(cpus: Vec<usize>, address_space_bytes: Option<u64>, read: cgroup::Read<'_>) -> Resources {
+fn combine(cpus: &[usize], address_space_bytes: Option<u64>, read: cgroup::Read<'_>) -> Resources {
     let group = cgroup::limits(read);
     let machine = total_bytes(&read(Path::new("/proc/meminfo")).unwrap_or_default());
-    let mut resources = Resources::from(Hardware { cpus, memory_bytes: machine });
+    let mut resources =
+        Resources::from(Hardware { cpus: topology::preferred(cpus, read), memory_bytes: machine });
     for (limit, name) in [
         (group.memory_bytes, "the cgroup's memory limit"),
         (address_space_bytes, "the address space limit (ulimit -v, ulimit -d)"),
@@ -66,6 +67,35 @@ mod tests {
     }
 
     #[test]
+    fn default_cores_avoid_smt_siblings_and_then_a_second_numa_node() {
+        let adjacent = (["0-3", "4-7"], 1);
+        let interleaved = (["0,2,4,6", "1,3,5,7"], 4);
+        for ((nodes, sibling_bit), mask, expected) in [
+            (adjacent, 0..8, &[0, 2][..]),
+            (adjacent, 0..8, &[0, 1, 2, 4, 6]),
+            (adjacent, 3..8, &[4, 6]),
+            (adjacent, 3..8, &[3, 4, 6]),
+            (interleaved, 0..8, &[0, 2]),
+            (interleaved, 0..8, &[0, 1, 2, 3]),
+            (interleaved, 0..8, &[0, 1, 2, 3, 4, 5, 6, 7]),
+            ((["", "unknown"], 0), 0..8, &[0, 1]),
+        ] {
+            let read = |path: &Path| match path.to_str()?.strip_prefix("/sys/devices/system/")? {
+                "node/online" => Some("0-1\n".to_owned()),
+                "node/node0/cpulist" => Some(nodes[0].to_owned()),
+                "node/node1/cpulist" => Some(nodes[1].to_owned()),
+                name => {
+                    let cpu = name.strip_prefix("cpu/cpu")?.strip_suffix("/topology/thread_siblings_list")?;
+                    Some(format!("{cpu},{}\n", cpu.parse::<usize>().ok()? ^ sibling_bit))
+                }
+            };
+            let budget = expected.len() as u64 * pinion_host::config::MEMORY_BYTES_PER_CORE_MIN;
+            let resources = combine(&Vec::from_iter(mask), None, &read);
+            assert_eq!(resources.default_cpus(Some(budget), &mut Vec::new()), expected, "{nodes:?}");
+        }
+    }
+
+    #[test]
     fn the_tightest_memory_limit_is_chosen_and_named() {
         for (group_gib, address_space_gib, expected_gib, name) in
             [(1_u64, 2, 1, "cgroup"), (4, 2, 2, "ulimit -v"), (64, 32, 16, "machine")]
@@ -77,7 +107,7 @@ mod tests {
                 "/cg/app/memory.limit_in_bytes" => Some((group_gib << 30).to_string()),
                 _ => None,
             };
-            let resources = combine(vec![0], Some(address_space_gib << 30), &read);
+            let resources = combine(&[0], Some(address_space_gib << 30), &read);
             assert_eq!(resources.hardware.memory_bytes, expected_gib << 30);
             assert_eq!(resources.budget_bytes_max, 16 << 30);
             assert!(resources.memory_limit.contains(name), "{resources:?}");

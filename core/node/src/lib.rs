@@ -31,6 +31,7 @@ mod reload;
 pub mod signal;
 mod start;
 mod supervisor;
+mod topology;
 mod troubles;
 mod watch;
 

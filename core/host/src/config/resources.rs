@@ -14,7 +14,7 @@ const ADDRESS_SPACE_BYTES_PER_CORE: u64 = 480 << 20;
 /// Everything that limits a server.
 #[derive(Clone, Debug)]
 pub struct Resources {
-    /// The CPUs of the affinity mask, and the tightest hard limit on memory.
+    /// The CPUs of the affinity mask with the best first, and the tightest hard limit on memory.
     pub hardware: Hardware,
     /// The name of that limit, for messages.
     pub memory_limit: &'static str,
@@ -50,7 +50,7 @@ impl Resources {
         self.hardware.memory_bytes.min(self.memory_high_bytes.unwrap_or(u64::MAX))
     }
 
-    /// The first CPUs of the affinity mask, as many as every limit and the `memory` setting allow.
+    /// The best CPUs in ascending order, as many as every limit and the `memory` setting allow.
     pub fn default_cpus(&self, budget_bytes: Option<u64>, warnings: &mut Vec<String>) -> Vec<usize> {
         let (memory_bytes, memory_name) = match budget_bytes {
             Some(bytes) => (bytes, "the memory setting"),
@@ -69,12 +69,13 @@ impl Resources {
             && count < cpus.len()
         {
             warnings.push(format!(
-                "using the first {count} of {} CPUs to fit {limit}. Choose the CPUs with --cores, \
+                "using {count} of {} CPUs to fit {limit}. Choose the CPUs with --cores, \
                  especially if several servers share this machine",
                 cpus.len()
             ));
             cpus.truncate(count);
         }
+        tiny_sort::unstable::sort(&mut cpus);
         cpus
     }
 }
