@@ -1,4 +1,4 @@
-// Servers on loopback, for the browser tests.
+// Servers on loopback, for the tests of the console and of Sentinel clients.
 
 import { execFileSync, spawn } from 'node:child_process';
 import { randomInt } from 'node:crypto';
@@ -67,8 +67,8 @@ export async function startServers(...flagLists) {
   }
 }
 
-export async function startCluster() {
+export async function startCluster(...flags) {
   const peers = await freeAddresses(3);
   const gateways = ['--dynamodb-port', '0', '--s3-port', '0', '--sqs-port', '0'];
-  return startServers(...peers.map((peer) => ['--nodes', peers.join(' '), '--node', peer, ...(peer === peers[0] ? gateways : [])]));
+  return startServers(...peers.map((peer) => ['--nodes', peers.join(' '), '--node', peer, ...flags, ...(peer === peers[0] ? gateways : [])]));
 }

@@ -36,7 +36,7 @@ pub fn read_identities(
     config: &Config,
     read: &dyn Fn(&Path) -> std::io::Result<String>,
 ) -> Result<TlsRules, IdentityError> {
-    let has_tls = config.tls_port.is_some() || config.gateways.has_tls;
+    let has_tls = config.tls_port.is_some() || config.gateways.has_tls || config.has_admin_tls();
     rules.identity = has_tls.then(|| Identity::load(&rules.files, read)).transpose()?;
     let Some(nodes) = &config.nodes else { return Ok(rules) };
     if config.nodes_tls.are_given() {

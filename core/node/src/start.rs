@@ -210,9 +210,11 @@ fn serve(
         let address = admin.address();
         let console =
             super::console::new(config, cores_running.siblings().clone(), live.clone(), users.clone());
+        let (admin, scheme) =
+            if config.has_admin_tls() { (admin.with_tls(live.clone()), "https") } else { (admin, "http") };
         admin.with_console(console).serve(board).map_err(|cause| unbound(address, cause))?;
-        say(&format!("metrics on http://{address}/metrics, health on /livez and /readyz"));
-        say(&format!("console on http://{address}/console/"));
+        say(&format!("metrics on {scheme}://{address}/metrics, health on /livez and /readyz"));
+        say(&format!("console on {scheme}://{address}/console/"));
     }
     let access_keys = gateways.access_keys.clone();
     gateways.serve(cores_running.siblings(), &register, &live, &users, say)?;

@@ -46,6 +46,7 @@ mod retries;
 mod scale;
 mod scheduler;
 mod scripts;
+mod sentinel;
 mod shipping;
 mod snapshots;
 mod spread;

@@ -11,6 +11,7 @@
 //! | `clients`, `listing` | CLIENT, WAIT, MONITOR |
 //! | `users` | ACL |
 //! | `cluster`, `replicas` | CLUSTER, PINION GROUPS, PINION GROUP |
+//! | `sentinel` | SENTINEL |
 //! | `slowness`, `spikes`, `watching` | SLOWLOG, LATENCY, PINION LATENCY |
 //! | `keyviz` | PINION KEYVIZ |
 //! | `debug` | DEBUG |
@@ -28,6 +29,7 @@ mod locks;
 pub mod memory;
 pub mod replicas;
 mod report;
+mod sentinel;
 pub mod slowness;
 mod spikes;
 mod users;
@@ -66,6 +68,7 @@ pub struct Admin {
     chores: Vec<(u32, Chore)>,
     /// A reusable buffer for encoding a reply.
     reply: Vec<u8>,
+    sentinel: sentinel::Watch,
     /// Whether a client sent SHUTDOWN in this turn.
     pub stop_asked: bool,
 }

@@ -374,6 +374,9 @@ impl<O: Owner> Core<O> {
         let timeout_ms = self.live.request_timeout_ms;
         self.exchange().begin_retries(timeout_ms);
         self.follow_leaders();
+        if self.cluster.peering.is_some() {
+            self.admin().dismiss_sentinel_clients();
+        }
         self.bus().begin_turn();
         self.observer.note_away(inbox.away(), &self.clock);
     }
@@ -383,6 +386,7 @@ impl<O: Owner> Core<O> {
         if self.exchange().refresh_leaders() {
             self.connections.set_quorum_copies(self.cluster.quorum_copies());
             self.bus().follow_leaders();
+            self.admin().announce_lost_nodes();
         }
     }
 

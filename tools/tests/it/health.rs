@@ -189,3 +189,38 @@ fn the_expiry_of_a_certificate_is_announced_until_its_renewal() {
     scene.await_metric(&renewed);
     assert_eq!(scene.log().matches("Renew it").count(), 1);
 }
+
+#[test]
+fn the_admin_port_uses_tls_and_follows_a_renewal() {
+    let Some(mut scene) = Scene::new(1, 4) else { return };
+    let [cert, key] = ["cert", "key"].map(|name| scene.dir.join(name));
+    let issue = || {
+        let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        std::fs::write(&cert, issued.cert.pem()).unwrap();
+        std::fs::write(&key, issued.signing_key.serialize_pem()).unwrap();
+        let tls = pinion_bench::tls::Tls { cacert: Some(cert.clone()), ..Default::default() };
+        tls.dialer("127.0.0.1:0").unwrap().unwrap()
+    };
+    let first = issue();
+    let mut flags =
+        Vec::from(["--admin-port=0", "--admin-tls=yes", "--tls-auth-clients=no"].map(String::from));
+    flags
+        .extend([format!("--tls-cert-file={}", cert.display()), format!("--tls-key-file={}", key.display())]);
+    scene.running.push(scene.site.start(0, &flags).unwrap());
+    await_text("ready on", || scene.log());
+    let log = scene.log();
+    let address = log.split("metrics on https://").nth(1).unwrap().split('/').next().unwrap();
+    let get = |dialer: &pinion_bench::tls::Dialer| {
+        let session = dialer.begin().unwrap();
+        let (mut stream, mut text) =
+            (rustls::StreamOwned::new(session, TcpStream::connect(address).unwrap()), String::new());
+        let result =
+            stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n").and_then(|()| stream.read_to_string(&mut text));
+        format!("{text} {result:?}")
+    };
+    await_text("200 OK", || get(&first));
+    let second = issue();
+    assert!(get(&second).contains("InvalidCertificate"));
+    scene.running[0].signal(Signal::HUP).unwrap();
+    await_text("200 OK", || get(&second));
+}

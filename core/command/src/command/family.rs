@@ -19,6 +19,7 @@ mod list;
 mod pubsub;
 mod restore;
 mod script;
+mod sentinel;
 mod server;
 mod set;
 pub(super) mod sort;
@@ -56,6 +57,7 @@ const FAMILIES: &[&[Spec]] = &[
     pubsub::ROWS,
     stream::ROWS,
     script::ROWS,
+    sentinel::ROWS,
 ];
 
 /// Count of commands, subcommands not included.

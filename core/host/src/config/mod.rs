@@ -250,6 +250,8 @@ pub const DISK_BYTES_PER_SECOND: u64 = 0;
 pub const BACKLOG: u32 = 1024;
 /// The default number of databases.
 pub const DATABASES: u16 = 16;
+/// The default of `sentinel-name`.
+pub const SENTINEL_NAME: &str = "mymaster";
 /// The port of plain bytes, unless it is said.
 const PORT: u16 = 6379;
 /// The least memory a core works with, in bytes.
@@ -439,9 +441,16 @@ impl Given {
         if let Some(bind) = config.beyond_loopback().filter(|_| open) {
             return Err(ConfigError::Exposed { bind });
         }
-        let (mut shown, is_strict) = (config.show(), self.value("strict-order", parse_bool)? == Some(true));
+        let mut shown = config.show();
         // `Config` cannot gain a field, so newer settings are stored only as text.
-        shown.push(("strict-order", if is_strict { "yes" } else { "no" }.to_owned()));
+        for name in ["admin-tls", "strict-order"] {
+            shown.push((
+                name,
+                if self.value(name, parse_bool)? == Some(true) { "yes" } else { "no" }.to_owned(),
+            ));
+        }
+        let service = self.value("sentinel-name", parse_name)?.filter(|name| !name.is_empty());
+        shown.push(("sentinel-name", service.unwrap_or_else(|| SENTINEL_NAME.to_owned())));
         Ok(Config { shown, ..config })
     }
 }
@@ -541,6 +550,13 @@ impl Config {
     #[must_use]
     pub const fn has_plain_port(&self) -> bool {
         self.port > 0 || (self.tls_port.is_none() && self.socket_file.is_none())
+    }
+
+    /// Whether there is an admin port that uses TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_admin_tls(&self) -> bool {
+        self.admin.is_some() && self.shown.iter().any(|(name, value)| *name == "admin-tls" && value == "yes")
     }
 
     fn show(&self) -> Vec<(&'static str, String)> {

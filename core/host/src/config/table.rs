@@ -295,6 +295,7 @@ pub const SETTINGS: &[Setting] = &[
         "Apply all pipelined commands of a connection in the order sent, also across ranges. Pipelines are slower",
     )
     .reloads(),
+    setting("sentinel-name", Kind::Text, "NAME", super::SENTINEL_NAME, "The master name that Sentinel clients ask for. Use the same on all nodes"),
     setting(
         "tcp-keepalive",
         Kind::Count,
@@ -646,13 +647,14 @@ pub const SETTINGS: &[Setting] = &[
         "no",
         "Allow an admin address beyond loopback. Its metrics and health checks need no login, and show no keys or values",
     ),
+    setting("admin-tls", Kind::Bool, "yes|no", "no", "Use HTTPS on the admin port, with tls-cert-file and tls-auth-clients"),
     setting(
         "console-hosts",
         Kind::Text,
         "LIST",
         "none, loopback only",
-        "Host names or IP addresses under which other machines may open the web console. It uses plain HTTP, so \
-         put a TLS proxy before it",
+        "Host names or IP addresses under which other machines may open the web console. Use it with admin-tls \
+         or a TLS proxy",
     ),
     setting(
         "logfile",

@@ -14,6 +14,7 @@
 //! |---|---|
 //! | only a user with a password logs in | [`Console::log_in`] |
 //! | a session ends when its password is no longer valid | [`session`] |
+//! | a peer can guess passwords only slowly | [`throttle`] |
 //! | a session never changes its user | [`commands`] |
 //! | another site can neither send a request nor read a response | [`guard`] |
 //! | sessions and replies have limits | [`session`], [`link`] |
@@ -25,6 +26,7 @@ mod commands;
 mod guard;
 mod link;
 mod session;
+mod throttle;
 
 use std::io;
 use std::net::IpAddr;
@@ -44,6 +46,7 @@ use serde::de::DeserializeOwned;
 use self::commands::Batch;
 use self::link::Link;
 use self::session::{Login, Sessions};
+use self::throttle::Throttle;
 use super::http::text;
 
 /// The path below which the console is served.
@@ -97,6 +100,7 @@ pub(crate) struct Console {
     /// The value of `console-hosts`.
     hosts: Vec<String>,
     sessions: Sessions,
+    throttle: Throttle,
 }
 
 impl std::fmt::Debug for Console {
@@ -107,7 +111,7 @@ impl std::fmt::Debug for Console {
 
 impl Console {
     pub(crate) fn new(connect: Connect, users: Published<Users>, hosts: Vec<String>) -> Self {
-        Self { connect, hosts, sessions: Sessions::new(users) }
+        Self { connect, hosts, sessions: Sessions::new(users), throttle: Throttle::default() }
     }
 
     /// Whether `path` belongs to the console.
@@ -170,6 +174,11 @@ impl Console {
         Credentials { user, password }: Credentials,
         peer: IpAddr,
     ) -> Result<String, Refusal> {
+        let bucket = self.throttle.take(peer, tokio::time::Instant::now()).map_err(|wait| {
+            let message =
+                format!("too many failed logins from this address: try again in {} s", wait.as_secs() + 1);
+            Refusal(StatusCode::TOO_MANY_REQUESTS, message)
+        })?;
         let unavailable = |cause| Refusal(StatusCode::SERVICE_UNAVAILABLE, format!("cannot log in: {cause}"));
         let mut link = (self.connect)().and_then(Link::new).map_err(unavailable)?;
         let reply = link.exchange(&Batch::login(&user, &password)).await.map_err(unavailable)?;
@@ -180,6 +189,7 @@ impl Console {
                 "wrong user or password, or the user is disabled",
             ));
         }
+        self.throttle.refund(bucket);
         // A user without a password is protected only by the address, file mode or certificates of a listener.
         // The admin port must not be a way around them.
         let login = Login::new(&user, &password);

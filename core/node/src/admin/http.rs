@@ -15,10 +15,15 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use pinion_command::mesh::publish::Published;
+use pinion_gateway::service::Socket;
+use pinion_host::config::Live;
 use pinion_host::observe::board::{Board, Health};
 use pinion_host::observe::figures::CoreFigures;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::task::{LocalSet, spawn_local};
+use tokio_rustls::TlsAcceptor;
 
 use super::console::Console;
 use super::{Process, WAIT, health_metrics, metrics};
@@ -27,7 +32,7 @@ use super::{Process, WAIT, health_metrics, metrics};
 pub const CONNECTIONS_MAX: usize = 32;
 /// Time for a connection, all of its requests included.
 const CONNECTION_SECONDS: u64 = 60;
-/// Time for the head of a request.
+/// Time for a TLS handshake, and for the head of a request.
 const HEAD_SECONDS: u64 = 5;
 /// Bytes of the head of a request.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -44,6 +49,8 @@ pub struct Port {
     listener: BlockingListener,
     address: SocketAddr,
     console: Option<Arc<Console>>,
+    /// The settings with the current certificate. `None` without TLS.
+    tls: Option<Published<Live>>,
 }
 
 impl Port {
@@ -53,12 +60,17 @@ impl Port {
     /// When it cannot be had: it is in use, most likely.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let listener = BlockingListener::bind(address)?;
-        Ok(Self { address: listener.local_addr()?, listener, console: None })
+        Ok(Self { address: listener.local_addr()?, listener, console: None, tls: None })
     }
 
     /// Also serves the web console.
     pub(crate) fn with_console(self, console: Console) -> Self {
         Self { console: Some(Arc::new(console)), ..self }
+    }
+
+    /// Accepts only HTTPS.
+    pub(crate) fn with_tls(self, live: Published<Live>) -> Self {
+        Self { tls: Some(live), ..self }
     }
 
     /// Where it listens.
@@ -74,12 +86,19 @@ impl Port {
     pub fn serve(self, board: Arc<Board>) -> io::Result<()> {
         self.listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let run = move || runtime.block_on(accept(self.listener, board, self.console));
+        let run = move || LocalSet::new().block_on(&runtime, accept(self, board));
         std::thread::Builder::new().name("admin".to_owned()).spawn(run).map(drop)
     }
 }
 
-async fn accept(listener: BlockingListener, board: Arc<Board>, console: Option<Arc<Console>>) {
+/// Performs the TLS handshake, if the port has one.
+async fn open(stream: TcpStream, tls: Option<Published<Live>>) -> Option<Socket> {
+    let Some(live) = tls else { return Some(Box::new(stream)) };
+    let handshake = TlsAcceptor::from(live.newest().tls.identity.as_ref()?.config()).accept(stream);
+    Some(Box::new(tokio::time::timeout(Duration::from_secs(HEAD_SECONDS), handshake).await.ok()?.ok()?))
+}
+
+async fn accept(Port { listener, console, tls, .. }: Port, board: Arc<Board>) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
     if let Some(console) = console.clone() {
         tokio::spawn(async move { console.expire_sessions().await });
@@ -94,12 +113,14 @@ async fn accept(listener: BlockingListener, board: Arc<Board>, console: Option<A
         };
         let (board, console) = (board.clone(), console.clone());
         let service = service_fn(move |request| respond(request, peer.ip(), board.clone(), console.clone()));
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(Duration::from_secs(HEAD_SECONDS))
-            .max_buf_size(HEAD_BYTES_MAX)
-            .serve_connection(TokioIo::new(stream), service);
-        tokio::spawn(async move {
+        let opening = open(stream, tls.clone());
+        spawn_local(async move {
+            let Some(stream) = opening.await else { return };
+            let connection = http1::Builder::new()
+                .timer(TokioTimer::new())
+                .header_read_timeout(Duration::from_secs(HEAD_SECONDS))
+                .max_buf_size(HEAD_BYTES_MAX)
+                .serve_connection(TokioIo::new(stream), service);
             // What a client does wrong is its own matter.
             let _ = tokio::time::timeout(Duration::from_secs(CONNECTION_SECONDS), connection).await;
             drop(place);

@@ -136,8 +136,10 @@ fn without_order(value: Value) -> Value {
                 let rules = String::from_utf8(rules).expect("these rules are text");
                 let is_newer =
                     |name: &str| lookup(name.as_bytes()).is_some_and(|id| id.spec().since == "7.4.0");
-                let ours =
-                    |rule: &&str| rule.contains("pinion") || rule.contains("setinfo") || is_newer(&rule[1..]);
+                let ours = |rule: &&str| {
+                    ["pinion", "sentinel", "setinfo"].iter().any(|name| rule.contains(name))
+                        || is_newer(&rule[1..])
+                };
                 let mut rules: Vec<&str> = rules.split(' ').filter(|rule| !ours(rule)).collect();
                 rules.sort_unstable();
                 Value::Bulk(rules.join(" ").into_bytes())

@@ -109,12 +109,14 @@ fn session_ends_when_its_password_is_no_longer_valid() {
 }
 
 #[test]
-fn failed_logins_do_not_flood_the_log() {
+fn failed_logins_are_throttled_and_do_not_flood_the_log() {
     const ATTEMPTS: usize = 200;
     let console = Console::start("console-log", &[]);
-    for _ in 0..ATTEMPTS {
-        assert_eq!(console.post("login", "", &json!({"user": "admin", "password": "hunter2"})).0, 401);
-    }
+    let token = console.log_in("admin");
+    let guess = json!({"user": "admin", "password": "hunter2"});
+    let statuses = [(); ATTEMPTS].map(|()| console.post("login", "", &guess).0);
+    assert!(statuses[..10] == [401; 10] && statuses.contains(&429), "{statuses:?}");
+    assert!(console.is_logged_in(&token));
     let (_, log) = console.server.stop();
     let lines = log.matches("a login to the console failed").count();
     assert!((1..ATTEMPTS).contains(&lines) && !log.contains("hunter2"), "{log}");

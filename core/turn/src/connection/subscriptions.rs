@@ -212,6 +212,25 @@ impl Connections {
         count
     }
 
+    /// Sends each subscriber of a channel a message of its own. Patterns do not match.
+    pub(crate) fn publish_each(
+        &mut self,
+        channel: &[u8],
+        message_for: impl Fn(&Connection) -> Option<String>,
+    ) {
+        for conn in
+            self.subscriptions.tables[Space::Channel as usize].get(channel).cloned().unwrap_or_default()
+        {
+            let Some(connection) = self.router.conns.get(conn) else { continue };
+            let Some(message) = message_for(connection) else { continue };
+            let mut encoded = Vec::new();
+            let mut encoder = Encoder::new(&mut encoded, connection.protocol());
+            encoder.push(3);
+            [b"message", channel, message.as_bytes()].into_iter().for_each(|part| encoder.bulk(part));
+            self.push_or_cut(conn, &encoded);
+        }
+    }
+
     /// Sends a push, or disconnects a client for which there is no room.
     pub(super) fn push_or_cut(&mut self, conn: ConnId, bytes: &[u8]) {
         if !self.router.push_unless_slow(conn, bytes) {

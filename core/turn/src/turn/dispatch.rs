@@ -46,6 +46,7 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
 }
 
 const PINION: CommandId = CommandId::named("pinion").expect("it is in the table");
+const SENTINEL: CommandId = CommandId::named("sentinel").expect("it is in the table");
 const DUMP: CommandId = CommandId::named("dump").expect("it is in the table");
 
 const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
@@ -431,7 +432,8 @@ impl<O: Owner> Core<O> {
             Action::BetweenDatabases(between) => {
                 return self.between_databases(conn, command, &between, request);
             }
-            // `Action` cannot gain a variant, so PINION ORDER shares the one that leaves parsing to its handler.
+            // `Action` cannot gain a variant, so these commands share the one that leaves parsing to its handler.
+            Action::Debug if command == SENTINEL => self.admin().sentinel(conn, &request),
             Action::Debug if command == PINION => self.choose_order(conn, &request),
             Action::Debug => self.admin().debug(conn, command, request),
             Action::Cluster(ask) => self.admin().cluster(conn, command, ask, request),

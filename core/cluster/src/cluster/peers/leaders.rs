@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pinion_command::protocol::card::Card;
@@ -33,6 +33,9 @@ pub struct Leaders {
     version: AtomicU64,
     /// The oracle's time according to the last ceiling that this node has applied.
     pub(crate) ceiling_time_ms: AtomicU64,
+    /// Whether a Sentinel client has asked this node.
+    #[doc(hidden)]
+    pub has_sentinel_clients: AtomicBool,
 }
 
 /// The position of a data group among those that the cluster was founded with.
@@ -55,6 +58,7 @@ impl Leaders {
             size: AtomicUsize::new(MEMBERS_MAX),
             version: AtomicU64::new(0),
             ceiling_time_ms: AtomicU64::new(0),
+            has_sentinel_clients: AtomicBool::new(false),
         }
     }
 

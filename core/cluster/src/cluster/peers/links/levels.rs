@@ -44,12 +44,19 @@ impl Links {
         2 * voting().filter(is_reached).count() > voting().count()
     }
 
-    /// The members that may vote, and to which this core has no link.
-    pub(crate) fn unreachable(&self) -> Vec<NodeId> {
+    /// This node and those to which this core has a link, ascending.
+    #[doc(hidden)]
+    pub fn linked_nodes(&self) -> Vec<u64> {
         let up = self.peers.iter().filter(|peer| matches!(peer.state, State::Up(..)));
         let mut reached =
             Vec::from_iter(up.filter_map(|peer| Some(peer.card.as_ref()?.node)).chain([self.own.node]));
         tiny_sort::unstable::sort(&mut reached);
+        reached
+    }
+
+    /// The members that may vote, and to which this core has no link.
+    pub(crate) fn unreachable(&self) -> Vec<NodeId> {
+        let reached = self.linked_nodes();
         let is_missing =
             |member: &u64| reached.binary_search(member).is_err() && !self.readers().contains(member);
         self.own.members.iter().copied().filter(is_missing).map(NodeId).collect()
