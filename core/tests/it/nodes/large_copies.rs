@@ -158,11 +158,11 @@ fn copies_in_steps_hold_back_no_command_that_runs_alone() {
 #[test]
 fn a_leadership_returns_only_after_a_copy_in_steps() {
     let (mut scene, _) = scene();
-    assert_eq!(scene.ask(2, "CONFIG SET drained yes"), "+OK");
+    groups(&mut scene.cluster, 2).set_leading(true, true);
     scene.wait(1_000);
     scene.cluster.node(0).unwrap().machines().for_each(|core| core.use_small_steps());
     let copier = start_slowly(&mut scene, "COPY @1 @2 REPLACE");
-    assert_eq!(scene.ask(2, "CONFIG SET drained no"), "+OK");
+    groups(&mut scene.cluster, 2).set_leading(false, true);
     scene.pass(5_000);
     assert!(keys_led(&mut scene.cluster, 2).is_empty());
     (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 0));
