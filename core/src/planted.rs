@@ -41,6 +41,7 @@
 //! | `watch-shares-batch` | a returned WATCH takes an earlier write of its connection for a later one |
 //! | `shipped-pipeline-refused` | a full coordinator refuses a script in the middle of a pipeline |
 //! | `stuck-reads-block-others` | a few unanswered reads keep new connections and readers of long values waiting |
+//! | `silent-group-holds-locks` | transactions keep other keys locked while they wait for an unavailable group |
 //! | `short-reads-wait-for-room` | small transactions wait while the replies of other clients fill the memory |
 //! | `chunks-crowd-out-replies` | short replies are refused while long chunks fill the memory |
 //! | `discarded-reply-stays-open` | a replica keeps the snapshot of a streamed reply that a retry has replaced |

@@ -16,6 +16,7 @@ mod gateways;
 mod once;
 mod peeks;
 mod snapshot;
+mod suspects;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
@@ -33,6 +34,7 @@ use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recove
 use pinion_shard::{CoreId, GroupId, Keyspace, ReplyError, ReplyTo};
 use pinion_wal::{Mono, planted};
 use rustc_hash::FxHashMap;
+use suspects::Suspects;
 
 /// The batches of one lane that may run at the same time.
 const LANE_BATCHES_MAX: usize = 4;
@@ -240,6 +242,7 @@ pub struct Coordinator {
     last_number: u64,
     running: Vec<Running>,
     ended: Rc<RefCell<Vec<Ended>>>,
+    suspects: Suspects,
     /// When a batch may be able to start.
     next_start: Option<Mono>,
 }
@@ -254,6 +257,7 @@ impl Coordinator {
             last_number: 0,
             running: Vec::new(),
             ended: Rc::default(),
+            suspects: Suspects::default(),
             next_start: None,
         }
     }
@@ -380,12 +384,12 @@ impl Coordinator {
                 begun: now,
                 is_appended: is_appended.clone(),
             });
-            let (link, ended) = (self.link.clone(), self.ended.clone());
+            let (link, ended, suspects) = (self.link.clone(), self.ended.clone(), self.suspects.clone());
             self.link.spawn(async move {
                 let (verdicts, lookups) = if lane == Lane::Peeks {
                     batch.peek(&link).await
                 } else {
-                    (batch.run(&link).await, [0; 2])
+                    (batch.run(&link, &suspects).await, [0; 2])
                 };
                 ended.borrow_mut().push(Ended { is_appended, verdicts, lookups, link });
             });

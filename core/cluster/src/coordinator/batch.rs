@@ -6,7 +6,7 @@ use std::rc::Rc;
 use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms, postpone};
 use pinion_wal::Mono;
 
-use super::{Client, Job, Program};
+use super::{Client, Job, Program, Suspects};
 
 /// A batch takes no further job beyond these bounds.
 const JOBS_MAX: usize = 512;
@@ -79,14 +79,16 @@ impl Batch {
         (self.bytes, self.until) = (self.bytes + job.bytes, self.until.max(until));
     }
 
-    pub async fn run(self, link: &Link) -> Vec<Verdict> {
+    pub async fn run(self, link: &Link, suspects: &Suspects) -> Vec<Verdict> {
         let unrun = |(number, ..): &(u64, _, _)| Verdict {
             number: *number,
             result: None,
             touched: Footprint::default(),
         };
         let mut verdicts: Vec<Verdict> = self.jobs.iter().map(unrun).collect();
-        if let Err(abort) = self.attempt(link, &mut verdicts).await {
+        let begun = link.now();
+        if let Err(abort) = self.attempt(link, suspects, &mut verdicts).await {
+            suspects.note(abort, begun, link);
             // A job that has failed or was not run need not share the doubt of the others.
             let is_affected =
                 |verdict: &&mut Verdict| abort != Abort::Unknown || matches!(verdict.result, Some(Ok(_)));
@@ -95,7 +97,7 @@ impl Batch {
         verdicts
     }
 
-    async fn attempt(&self, link: &Link, verdicts: &mut [Verdict]) -> Result<(), Abort> {
+    async fn attempt(&self, link: &Link, suspects: &Suspects, verdicts: &mut [Verdict]) -> Result<(), Abort> {
         if let [(.., program)] = &self.jobs[..]
             && let Some(run) = program.run_without_locks(link)
         {
@@ -103,6 +105,7 @@ impl Batch {
             return Ok(());
         }
         let begun = link.now();
+        suspects.probe(&self.declared, link).await?;
         for preparation in self.jobs.iter().filter_map(|(.., program)| program.prepare(link)) {
             preparation.await;
         }

@@ -215,6 +215,27 @@ fn a_split_that_no_quorum_can_store_does_not_pause_its_range() {
     assert!(scene.catalog().jobs[&job].abandon.as_ref().is_some_and(|why| why.contains("working disk")));
 }
 
+/// The key `a` is in the second group, which loses its majority.
+#[test]
+fn transactions_that_wait_for_a_lost_group_free_their_other_keys() {
+    use pinion_shard::placement::VoterSet;
+    let mut options = NodeOptions { request_timeout_ms: 60_000, ..NodeOptions::small(1, 2, 719) };
+    (options.replication_factor, options.placement) = (Some(3), vec![VoterSet(0b00111), VoterSet(0b11001)]);
+    let mut scene = super::transactions::Scene::of(Cluster::start(vec![options; 5]), Default::default());
+    scene.wait(3_000);
+    (3..5).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
+    scene.wait(3_000);
+    let waiter = scene.send(0, "MULTI, INCR a, INCR b, EXEC");
+    scene.pass(5_000);
+    for _ in 0..3 {
+        let begun = scene.cluster.now();
+        assert!(scene.ask(1, "INCR b").starts_with(':') && scene.cluster.now() < begun.plus_millis(200));
+        scene.pass(300);
+    }
+    (3..5).for_each(|node| scene.cluster.restart(node));
+    assert_eq!(scene.replies(waiter).unwrap(), "+OK *2 :1 :4");
+}
+
 /// New groups take turns in their first leader, so node 2 leads one of the targets.
 #[test]
 fn splits_succeed_while_a_replica_of_their_source_is_in_repair() {
@@ -267,6 +288,7 @@ fn lasting_outages_are_caught() {
         ("unheard-voter-written-off", "a_split_ends_well_beside_one_full_disk"),
         ("full-disk-made-heir", "a_leader_leaves_its_group_beside_a_full_disk"),
         ("unstaged-leader-stays", "splits_succeed_while_a_replica_of_their_source_is_in_repair"),
+        ("silent-group-holds-locks", "transactions_that_wait_for_a_lost_group_free_their_other_keys"),
         ("hopeless-fence", "a_split_that_no_quorum_can_store_does_not_pause_its_range"),
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),

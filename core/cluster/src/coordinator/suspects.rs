@@ -1,0 +1,48 @@
+//! Keeps a group that does not answer from blocking the keys of other groups.
+//!
+//! A session holds its other locks while it waits for such a group. Repeated attempts would hold them all the
+//! time. So after one long wait, batches take no lock until that group has answered a probe.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use pinion_shard::operation::Encode as _;
+use pinion_shard::operation::transaction::ListPins;
+use pinion_shard::transaction::{Abort, Footprint, Link};
+use pinion_shard::{GroupId, ReplyError};
+use pinion_wal::{Mono, planted};
+
+/// An attempt that fails sooner has held its locks only briefly.
+const LONG_WAIT_MS: u64 = 500;
+
+/// The groups for which a batch has waited in vain. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Suspects(Rc<RefCell<Vec<GroupId>>>);
+
+impl Suspects {
+    /// Notes the failure of an attempt.
+    pub fn note(&self, abort: Abort, begun: Mono, link: &Link) {
+        if let Abort::Unavailable(group, ReplyError::TryAgain) = abort
+            && begun.plus_millis(LONG_WAIT_MS) <= link.now()
+            && !planted::is("silent-group-holds-locks")
+        {
+            let mut groups = self.0.borrow_mut();
+            groups.retain(|other| *other != group && link.groups().contains(other));
+            groups.push(group);
+        }
+    }
+
+    /// Fails unless every suspect among the declared groups answers.
+    pub async fn probe(&self, declared: &Footprint, link: &Link) -> Result<(), Abort> {
+        let next = || self.0.borrow().iter().copied().find(|&group| declared.touches(group));
+        while let Some(group) = next() {
+            // This read waits for no lock. It needs the lease, so it also wakes a quiescent group.
+            let question = ListPins { nothing: Default::default() }.encode();
+            if let Err(error @ ReplyError::TryAgain) = link.read(group, 0, question).await {
+                return Err(Abort::Unavailable(group, error));
+            }
+            self.0.borrow_mut().retain(|other| *other != group);
+        }
+        Ok(())
+    }
+}
