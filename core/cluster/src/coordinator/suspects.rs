@@ -38,7 +38,9 @@ impl Suspects {
         while let Some(group) = next() {
             // This read waits for no lock. It needs the lease, so it also wakes a quiescent group.
             let question = ListPins { nothing: Default::default() }.encode();
-            if let Err(error @ ReplyError::TryAgain) = link.read(group, 0, question).await {
+            let answer = link.read(group, 0, question).await;
+            // A fenced replica answers `Moved` even if its group has no leader.
+            if let Err(error @ (ReplyError::TryAgain | ReplyError::Moved { .. })) = answer {
                 return Err(Abort::Unavailable(group, error));
             }
             self.0.borrow_mut().retain(|other| *other != group);
