@@ -310,6 +310,32 @@ fn the_longest_string_is_read_within_the_bound() {
     check_peak_of(&server, GROUPS_MEMORY_MIB, "GET");
 }
 
+/// O1: the requests arrive in one turn, and each read copies the element before it knows the size of its reply.
+#[test]
+fn simultaneous_reads_of_a_long_element_stay_within_the_bound() {
+    use rustix::process::{Pid, Signal, kill_process};
+    const ELEMENT_BYTES: usize = 10 << 20;
+    let scratch = Scratch::new("memory-simultaneous");
+    let Some(cpus) = super::cpus(1) else { return };
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &format!("{MEMORY_MIB}MiB")]);
+    assert_eq!(server.connect().ask(&["RPUSH", "l", &"a".repeat(ELEMENT_BYTES)]), "1");
+    let mut clients = [(); 80].map(|()| connect(&server));
+    assert_eq!(server.connect().ask(&["PING"]), "PONG");
+    let process = Pid::from_raw(server.process_id().cast_signed()).unwrap();
+    kill_process(process, Signal::STOP).unwrap();
+    clients.iter_mut().for_each(|client| client.write_all(b"LRANGE l 0 -1\r\n").unwrap());
+    kill_process(process, Signal::CONT).unwrap();
+    std::thread::scope(|scope| {
+        for client in clients {
+            let bytes = ELEMENT_BYTES as u64;
+            scope.spawn(move || {
+                assert_eq!(std::io::copy(&mut client.take(bytes), &mut std::io::sink()).unwrap(), bytes)
+            });
+        }
+    });
+    check_peak(&server, "LRANGE");
+}
+
 /// O1: the replies take turns, so all are suspended after their first element.
 #[test]
 fn suspended_replies_hold_no_long_element() {

@@ -12,7 +12,7 @@ use super::chunks::CursorSlot;
 use super::pages::Pages;
 use super::{Done, Interrupt, Source, Tx};
 use crate::encoding::key::{RowKey, element_prefix, prefix_end};
-use crate::limits::{FIELD_BYTES_MAX, TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
+use crate::limits::{FIELD_BYTES_MAX, REPLY_CHUNK_BYTES, TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
 use crate::{Key, Timestamp};
 
 /// The element rows of one generation of a key.
@@ -108,6 +108,10 @@ impl Tx {
         };
         let Some(OwnedCell::Inline(cell)) = stored.map(|stored| stored.cell) else { return Ok(None) };
         if self.count_element(cell.len()) {
+            // Any number of reads may pause here, each with its copy of the cell.
+            if !self.context.is_logged && cell.len() > REPLY_CHUNK_BYTES {
+                self.reserve(cell.len())?;
+            }
             self.pace_bytes(cell.len()).await?;
         }
         Ok(Some(cell))
