@@ -13,6 +13,7 @@
 //! | after a failed write or sync nothing is acknowledged and no timestamp issued | D2 |
 //! | the log of a group is dropped only below what its tables hold durably | D1 |
 
+mod accounts;
 mod attention;
 mod catalog;
 mod counting;
@@ -111,6 +112,7 @@ pub struct Groups {
     /// Groups of this core whose rows cannot be opened, and why: they refuse to serve, and hold their part of the log.
     closed: BTreeMap<GroupId, Standing>,
     fitness: fitness::Fitness,
+    keeper: accounts::Keeper,
     leadership: Leadership,
     quiescence: Quiescence,
     checkpoints: CheckpointRemoval,
@@ -320,6 +322,9 @@ impl Groups {
         self.collect_stable();
         self.settle(out);
         self.publish_catalog();
+        if self.env.core == CoreId(0) {
+            self.keep_accounts();
+        }
         self.ask_for_time();
         self.late.deliver(out);
         self.look_away();
@@ -373,6 +378,7 @@ impl Groups {
                 self.env.peers.next_tick,
                 self.next_snapshot_deadline(),
                 self.next_look_at_ranges().filter(|_| self.stopped.is_none()),
+                self.next_look_at_accounts(),
                 oracle,
                 self.next_alarm().filter(|_| writable),
                 self.env.wal.next_deadline(),

@@ -39,6 +39,13 @@ pub mod apply {
     };
 }
 
+/// The users and access keys that a cluster shares. This is no stable API.
+#[doc(hidden)]
+pub mod accounts {
+    pub use crate::register::accounts::{Import, SharedAccounts};
+    pub use pinion_state::catalog::accounts::*;
+}
+
 /// Which group owns which slots, and the jobs that change that.
 pub mod catalog {
     pub(crate) use pinion_state::catalog::*;

@@ -134,6 +134,10 @@
 //! | `shared-lock-outlives-commit` | such a transaction keeps its locks when that command commits |
 //! | `streamed-reply-holds-memtables` | a slow client keeps flushed memtables in memory |
 //! | `extended-lock-passes` | a script gets an undeclared key of its own core although another claim has it |
+//! | `users-without-lease` | a node that is cut off keeps serving a deleted user |
+//! | `earlier-user-leases-forgotten` | a new leader of group 0 confirms a revocation while a lease of its predecessor lasts |
+//! | `users-confirmed-unstored` | a deleted user can log in again after a restart without a majority |
+//! | `outdated-files-imported` | a restart with an old ACL file brings a deleted user back |
 //! | `outage-unreported` | a node that cannot serve looks healthy |
 //! | `balance-interrupts-steps` | a leadership moves for balance while a command runs in steps |
 //! | `members-fetched-singly` | an intersection needs a round trip for each member on another node |

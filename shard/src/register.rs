@@ -1,5 +1,6 @@
 //! What the cores of a node share about the cluster: its members, their liveness and the catalog.
 
+pub(crate) mod accounts;
 pub(crate) mod board;
 pub(crate) mod starts;
 
@@ -27,6 +28,8 @@ pub struct Register {
     pub(crate) board: Board,
     #[doc(hidden)]
     pub starts: starts::Starts,
+    #[doc(hidden)]
+    pub accounts: accounts::SharedAccounts,
 }
 
 impl Register {
@@ -41,6 +44,7 @@ impl Register {
             copied: Mutex::default(),
             board: Board::default(),
             starts: starts::Starts::default(),
+            accounts: accounts::SharedAccounts::default(),
         }
     }
 

@@ -22,6 +22,11 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "The node reaches no majority"}
+      - alert: PinionUsersUnconfirmed
+        expr: pinion_outage{cause="unconfirmed_users"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "The node cannot confirm that its users are current"}
       - alert: PinionGroupLeaderless
         expr: count without (group) (pinion_group_leaderless > 0)
         for: 1m

@@ -7,6 +7,7 @@ tests:
       - {series: 'pinion_ready{instance="not-ready"}', values: 1x20 0x20}
       - {series: 'pinion_core_up{instance="core-stalled"}', values: 1x20 0x20}
       - {series: 'pinion_outage{cause="no_majority", instance="no-majority"}', values: 0x20 1x20}
+      - {series: 'pinion_outage{cause="unconfirmed_users", instance="users-unconfirmed"}', values: 0x20 1x20}
       - {series: 'pinion_group_leaderless{instance="group-leaderless"}', values: 0x20 1x20}
       - {series: 'pinion_outage{cause="removed", instance="node-removed"}', values: 0x20 1x20}
       - {series: 'pinion_members_unreachable{instance="member-unreachable"}', values: 0x20 1x20}
@@ -33,6 +34,7 @@ tests:
           - {labels: '{alertname="PinionNotReady", instance="not-ready"}', value: 1}
           - {labels: '{alertname="PinionCoreStalled", instance="core-stalled"}', value: 1}
           - {labels: '{alertname="PinionNoMajority", instance="no-majority"}', value: 1}
+          - {labels: '{alertname="PinionUsersUnconfirmed", instance="users-unconfirmed"}', value: 1}
           - {labels: '{alertname="PinionGroupLeaderless", instance="group-leaderless"}', value: 1}
           - {labels: '{alertname="PinionNodeRemoved", instance="node-removed"}', value: 1}
           - {labels: '{alertname="PinionMemberUnreachable", instance="member-unreachable"}', value: 1}

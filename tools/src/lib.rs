@@ -16,6 +16,7 @@
 //! * [`backup`]: online backups, continuous archiving and restores.
 //! * [`migrate`]: importing from Redis, exporting, comparing two servers, and the migration proxy.
 //! * [`reset_time`]: making expiry time equal to the wall clock.
+//! * [`share_users`]: making the nodes of a cluster share their users.
 //! * [`programs`]: completions and man pages of all programs.
 //! * [`profile`]: where the CPU of a running server goes, as a flame graph.
 //! * [`sim`]: whole nodes on virtual time with faults drawn from a seed; histories are judged.
@@ -45,6 +46,7 @@ pub mod programs;
 pub mod ranges;
 pub mod recover;
 pub mod reset_time;
+pub mod share_users;
 pub mod sim;
 pub mod status;
 pub mod storage;

@@ -9,7 +9,7 @@ use pinion_tools::cluster::{chaos, upkeep};
 use pinion_tools::migrate::{compare, export, import, proxy};
 use pinion_tools::{
     backup, cluster, discard, doctor, key, keyviz, latency, locks, log, power, profile, programs, ranges,
-    recover, reset_time, status, storage, storm, table, torture,
+    recover, reset_time, share_users, status, storage, storm, table, torture,
 };
 
 #[derive(Parser)]
@@ -56,6 +56,8 @@ enum Command {
     Node(upkeep::NodeJob),
     /// Make expiry time equal to the wall clock, after a clock was wrong. Keys keep their remaining TTL
     ResetTime(upkeep::Options),
+    /// Make the nodes of an existing cluster share one set of users and access keys
+    ShareUsers(share_users::Options),
     /// Inject faults into a local cluster and check linearizability
     Chaos(chaos::Options),
     /// Show a server's health. Fails if it is damaged, halted or out of space
@@ -95,7 +97,10 @@ enum Command {
 
 const HEADINGS: Headings<'_> = &[
     ("Inspect a running server", &["status", "latency", "storage", "locks", "keyviz", "profile"]),
-    ("Manage a cluster", &["cluster", "node", "group", "range", "job", "reset-time", "backup"]),
+    (
+        "Manage a cluster",
+        &["cluster", "node", "group", "range", "job", "reset-time", "share-users", "backup"],
+    ),
     ("Migrate from Redis, and back", &["import", "export", "compare", "proxy"]),
     ("Inspect or repair a stopped server", &["log", "table", "discard", "recover"]),
     ("Test under faults", &["torture", "power-cut", "full-disk", "chaos", "storm"]),
@@ -122,6 +127,7 @@ fn main() -> ExitCode {
         Command::Group(job) => upkeep::with_group(&job).map(|text| (text, true)),
         Command::Node(job) => upkeep::with_node(&job).map(|text| (text, true)),
         Command::ResetTime(options) => reset_time::run(&options).map(|text| (text, true)),
+        Command::ShareUsers(options) => share_users::run(&options).map(|text| (text, true)),
         Command::Recover(options) => recover::run(&options).map(|text| (text, true)),
         Command::Status(options) => status::run(&options),
         Command::Doctor(options) => doctor::run(&options),

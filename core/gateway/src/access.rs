@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use futures_util::future::LocalBoxFuture;
+
 /// The most keys in a file.
 const KEYS_MAX: usize = 10_000;
 
@@ -48,6 +50,11 @@ impl Caller {
 
 /// The users that may use a gateway now.
 pub trait Directory {
+    /// Waits until the users are known to be current. If that takes too long, the request must be refused.
+    fn confirm(&self) -> LocalBoxFuture<'_, bool> {
+        Box::pin(std::future::ready(true))
+    }
+
     /// The user of every request, if the server accepts any credentials.
     fn anyone(&self) -> Option<Caller>;
 
@@ -115,6 +122,11 @@ impl AccessKeys {
     #[must_use]
     pub fn get(&self, key_id: &str) -> Option<&[String; 2]> {
         self.0.get(key_id)
+    }
+
+    /// All keys, each with its secret and the name of its user.
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &[String; 2])> {
+        self.0.iter()
     }
 }
 

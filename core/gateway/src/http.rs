@@ -113,6 +113,9 @@ impl<S: Service> Front<S> {
         if !head.headers.contains_key(hyper::header::AUTHORIZATION) {
             return Err(Refusal::Unsigned);
         }
+        if !self.directory.confirm().await {
+            return Err(Refusal::Overloaded);
+        }
         let (caller, signed) = match self.directory.anyone().filter(|_| is_for_loopback(head)) {
             Some(caller) => (caller, None),
             None => {

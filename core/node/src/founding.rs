@@ -125,10 +125,7 @@ pub fn forget_identity(directory: &Path) -> Result<(), FoundingError> {
 pub fn is_joining(directory: &Path, begins: bool) -> Result<bool, FoundingError> {
     let path = directory.join(JOINING);
     if begins {
-        let made = OpenOptions::new().write(true).create(true).truncate(true).open(&path);
-        made.and_then(|file| file.sync_all())
-            .and_then(|()| sync(directory))
-            .map_err(system("cannot record that this node is joining"))?;
+        create_marker(directory, JOINING).map_err(system("cannot record that this node is joining"))?;
     }
     path.try_exists().map_err(system("cannot read whether this node is still joining"))
 }
@@ -141,7 +138,13 @@ pub fn end_joining(directory: &Path) -> Result<(), FoundingError> {
     remove(directory, JOINING).map_err(system("cannot record that this node has joined"))
 }
 
-fn remove(directory: &Path, name: &str) -> std::io::Result<()> {
+/// Creates an empty file durably.
+pub(super) fn create_marker(directory: &Path, name: &str) -> std::io::Result<()> {
+    OpenOptions::new().write(true).create(true).truncate(true).open(directory.join(name))?.sync_all()?;
+    sync(directory)
+}
+
+pub(super) fn remove(directory: &Path, name: &str) -> std::io::Result<()> {
     match rustix::fs::unlink(directory.join(name)) {
         Err(rustix::io::Errno::NOENT) => Ok(()),
         gone => gone.map_err(std::io::Error::from).and_then(|()| sync(directory)),

@@ -28,6 +28,7 @@ mod monitor;
 mod names;
 mod panics;
 mod reload;
+mod shared_users;
 pub mod signal;
 mod start;
 mod supervisor;

@@ -3,6 +3,7 @@
 //! A reload gives every reloadable setting the value that flags, environment and file give it now, or its default: what
 //! CONFIG SET changed and CONFIG REWRITE did not write is undone. So is what ACL SETUSER changed and ACL SAVE did not write, if
 //! there is an ACL file, unless it concerns a default user of which neither file nor `requirepass` says anything.
+//! Users that the cluster shares change only where the files were edited.
 //! A configuration or a file that does not load changes nothing.
 
 use std::path::Path;
@@ -19,9 +20,11 @@ use pinion_host::config::{
 use pinion_host::host::text_file;
 use pinion_host::host::text_file::SETTINGS_BYTES_MAX;
 use pinion_host::observe::logging::Logs;
+use pinion_shard::accounts::Import;
 use pinion_wal::crypto::Keys;
 use toml_edit::{DocumentMut, Item};
 
+use super::shared_users::{self, SharedUsers};
 use super::{acl_file, key_file};
 
 /// Reads a PEM file while clients are served. CONFIG SET may name any path, and a pipe would block this thread.
@@ -60,6 +63,8 @@ pub struct Reload<'a> {
     live: Published<Live>,
     users: Published<Users>,
     access_keys: Published<Option<AccessKeys>>,
+    /// `None` in tests.
+    shared_users: Option<SharedUsers>,
     /// Who writes logs; `None` in tests.
     logs: Option<Logs>,
     keys: Keys,
@@ -74,6 +79,7 @@ impl<'a> Reload<'a> {
             live,
             users,
             access_keys: Published::new(None),
+            shared_users: None,
             logs: None,
             keys: Keys::default(),
         }
@@ -94,6 +100,23 @@ impl<'a> Reload<'a> {
     /// A reload reads the file of these keys again.
     pub(super) fn with_access_keys(self, access_keys: Published<Option<AccessKeys>>) -> Self {
         Self { access_keys, ..self }
+    }
+
+    pub(super) fn with_shared_users(self, shared_users: SharedUsers) -> Self {
+        Self { shared_users: Some(shared_users), ..self }
+    }
+
+    fn are_users_shared(&self) -> bool {
+        self.shared_users.as_ref().is_some_and(|shared| shared.accounts().are_shared())
+    }
+
+    /// Reads the ACL file and the access keys again, for the shared users.
+    fn read_user_files(&self, import: Option<Import>) -> Answer {
+        let text = acl_file::read(self.loaded.acl_file.as_deref())?;
+        let keys = super::gateway::read_access_keys(self.loaded.gateways.access_keys_file.as_deref())?;
+        let files = shared_users::files(&self.loaded, text.as_deref(), keys.as_ref())?;
+        self.shared_users.iter().for_each(|shared| shared.accounts().set_files(files.clone(), import));
+        Ok(())
     }
 
     /// Carries out what was changed by clients and does not concern cores.
@@ -134,11 +157,18 @@ impl<'a> Reload<'a> {
         let ring = key_file.map(|path| key_file::read_again(path, &self.keys)).transpose()?;
         let access_keys = super::gateway::read_access_keys(self.loaded.gateways.access_keys_file.as_deref())?;
         // Another ACL file needs a restart, like other settings of the start.
-        acl_file::read(self.loaded.acl_file.as_deref()).and_then(|text| {
-            // Both or neither: the settings change only when the users did.
-            let loaded = |users: &Users| reloaded_users(&config, &self.loaded, text.as_deref(), users);
-            self.change(changes, || self.users.update(loaded))
-        })?;
+        let text = acl_file::read(self.loaded.acl_file.as_deref())?;
+        let sources = Config { acl_file: self.loaded.acl_file.clone(), ..config.clone() };
+        let files = shared_users::files(&sources, text.as_deref(), access_keys.as_ref())?;
+        let loaded = |users: &Users| match self.are_users_shared() {
+            true => Ok(users.clone()),
+            false => reloaded_users(&config, &self.loaded, text.as_deref(), users),
+        };
+        // Both or neither: the settings change only when the users did.
+        self.change(changes, || self.users.update(loaded))?;
+        if let Some(shared) = &self.shared_users {
+            shared.accounts().set_files(files, Some(shared.take_import()));
+        }
         self.access_keys.update(|_| Ok::<_, String>(access_keys))?;
         let is_closed = was_open && config.password.is_some();
         let password = (is_closed || self.loaded.password != config.password).then_some("requirepass");
@@ -199,12 +229,20 @@ impl<'a> Reload<'a> {
     pub fn carry_out(&self, chore: &Chore) -> Answer {
         match chore {
             Chore::RewriteConfig => self.rewrite(),
+            // The core then makes the change.
+            Chore::LoadUsers if self.are_users_shared() => {
+                if self.loaded.password.is_none() && self.loaded.gateways.access_keys_file.is_none() {
+                    self.acl_file()?;
+                }
+                self.read_user_files(None).map_err(not_loaded)
+            }
             Chore::LoadUsers => {
                 let text = acl_file::read(Some(self.acl_file()?))?;
-                let loaded = |users: &Users| acl_file::users(&self.loaded, text.as_deref(), users);
-                self.users.update(loaded).map_err(|why| {
-                    format!("{why}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed")
-                })?;
+                let loaded = |users: &Users| match users.shared_version() {
+                    0 => acl_file::users(&self.loaded, text.as_deref(), users),
+                    _ => Err("the cluster has just begun to share its users: try again".to_owned()),
+                };
+                self.users.update(loaded).map_err(not_loaded)?;
                 self.warn_of_unkept_default();
                 Ok(())
             }
@@ -217,7 +255,12 @@ impl<'a> Reload<'a> {
                             .to_owned(),
                     );
                 }
-                acl_file::save(path, &self.users)
+                acl_file::save(path, &self.users)?;
+                if self.are_users_shared() {
+                    // Later edits of the file then take effect. An invalid file of keys only prevents that.
+                    drop(self.read_user_files(Some(Import::Merge)));
+                }
+                Ok(())
             }
             Chore::TrimMemory => {
                 pinion_host::allocator::trim();
@@ -261,6 +304,9 @@ impl<'a> Reload<'a> {
 
     /// Refuses with what of the users a restart would forget, though redis-server's CONFIG REWRITE keeps it; and what to do.
     fn check_users_kept(&self) -> Answer {
+        if self.are_users_shared() {
+            return Ok(());
+        }
         let unloadable = |why| format!("users: {why}");
         let text = acl_file::read(self.loaded.acl_file.as_deref()).map_err(unloadable)?;
         let next = acl_file::users(&self.loaded, text.as_deref(), &Users::default()).map_err(unloadable)?;
@@ -289,6 +335,10 @@ impl<'a> Reload<'a> {
             );
         }
     }
+}
+
+fn not_loaded(why: String) -> String {
+    format!("{why}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed")
 }
 
 /// The file's text with the values in force: those of its keys, and those that differ from what was loaded. Comments and order

@@ -39,6 +39,7 @@ use super::address_book::AddressBook;
 use super::calls::Caller;
 use super::doors::Entrance;
 use super::limits::fit_clients;
+use super::shared_users::{self, SharedUsers};
 use super::troubles::{Seen, Troubles};
 use super::watch::watch_with;
 use super::{
@@ -50,6 +51,8 @@ use crate::signal::{Asked, StopSignals};
 
 /// A member that has restarted waits so many milliseconds for the leaders of its groups before it lets clients in without them.
 const LEADERS_AWAITED_MS: u64 = 5_000;
+/// The same for the import of its users.
+const USERS_AWAITED_MS: u64 = 2_000;
 /// Of the memtable budget of a core, one memtable is sealed at this part, so that several can be on their way to disk.
 const MEMTABLE_SEAL_PART: usize = 4;
 
@@ -146,10 +149,18 @@ fn serve(
          status` shows where the groups are");
     }
     let is_new = founding::is_joining(directory.path(), joins)? || stored.is_none();
+    let acl_text = acl_file::read(config.acl_file.as_deref()).map_err(NodeError::Users)?;
+    let keys_of_file = gateways.access_keys.newest();
+    let user_files = shared_users::files(config, acl_text.as_deref(), Option::as_ref(&keys_of_file))
+        .map_err(NodeError::Users)?;
+    let founds = stored.is_none() && !joins;
     let (founding, groups) = match stored {
         Some(layout) => (founding_of(&layout, config), config.groups),
         None => founding(config, &directory, &doors, port, &tls, &mut asked, say)?,
     };
+    if founds && config.nodes.is_some() {
+        shared_users::mark_new_cluster(directory.path(), &user_files)?;
+    }
     let layout = lay_out(config, (&directory, &keys), &ledger, founding, groups, say)?;
     founding::forget_identity(directory.path())?;
     let mut node = Node {
@@ -159,8 +170,9 @@ fn serve(
         board: admin
             .is_some()
             .then(|| Arc::new(Board::new(config.cpus.len()).with_metrics(gateways.registry()))),
-        ..Node::new(config, &ledger, port, live(config, clients_possible, tls))?
+        ..Node::new(config, &ledger, port, live(config, clients_possible, tls), acl_text.as_deref())?
     };
+    let shared_users = SharedUsers::open(directory.path(), node.register.clone(), user_files, founds);
     gateways.open_objects(config, &node.layout, &node.register, &node.settings.objects)?;
     node.settings.keys = keys.clone();
     node.settings.io_backend = io.backend;
@@ -222,8 +234,11 @@ fn serve(
         warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");
     }
     warn_of_a_wrong_list(config, &register);
-    let mut store_addresses = || address_book.iter_mut().for_each(AddressBook::update);
-    store_addresses();
+    let mut upkeep = || {
+        address_book.iter_mut().for_each(AddressBook::update);
+        shared_users.update_marker();
+    };
+    upkeep();
     if names.len() > 1 {
         say(&format!("listening on {}", names.join(", ")));
     }
@@ -238,8 +253,9 @@ fn serve(
     let mut reload = Reload::new(load, config.clone(), live, users)
         .with_logs(logs.clone())
         .with_keys(keys)
-        .with_access_keys(access_keys);
-    watch_with(signals, cores_running, &vitals, &mut reload, say, &mut store_addresses)?;
+        .with_access_keys(access_keys)
+        .with_shared_users(shared_users.clone());
+    watch_with(signals, cores_running, &vitals, &mut reload, say, &mut upkeep)?;
     drop(socket_file);
     say("stopped");
     Ok(())
@@ -278,6 +294,8 @@ struct Served {
     leaderless_since: Option<Mono>,
     /// Whether clients may come.
     is_open: bool,
+    /// Until then, clients also wait for the cluster's users and the import of this node's files.
+    users_awaited_until: Option<Mono>,
     /// Whether some group has not served since the start.
     is_starting: bool,
 }
@@ -287,6 +305,12 @@ impl Served {
     fn go_on_starting(&mut self, now: Mono) {
         let groups = self.core.owner();
         self.is_starting = !groups.is_ready();
+        let accounts = &groups.register().accounts;
+        if !self.is_starting && accounts.version() > 0 && accounts.has_import() {
+            // An operator who has changed a password expects it to work at once.
+            self.is_starting =
+                now < *self.users_awaited_until.get_or_insert(now.plus_millis(USERS_AWAITED_MS));
+        }
         self.is_open |= !self.is_starting;
         if self.is_open || self.is_new {
             return;
@@ -330,6 +354,9 @@ impl Machine for Served {
         self.core.turn(now, inbox, outbox);
         if self.is_starting {
             self.go_on_starting(now.mono);
+            if self.is_starting && self.users_awaited_until.is_some() {
+                outbox.wake_at(now.mono.plus_millis(5));
+            }
         }
         if self.core.owner().halted().len() > self.told {
             self.tell();
@@ -393,12 +420,17 @@ struct Node {
 }
 
 impl Node {
-    fn new(config: &Config, ledger: &Ledger, port: u16, live: Live) -> Result<Self, NodeError> {
+    fn new(
+        config: &Config,
+        ledger: &Ledger,
+        port: u16,
+        live: Live,
+        acl_text: Option<&[u8]>,
+    ) -> Result<Self, NodeError> {
         let cores = count_of(config);
         let [a, b, c] = [random_number()?, random_number()?, random_number()?];
         let mut settings = Settings::new(pinion_shard::CoreId(0), cores, NodeId(0));
-        let text = acl_file::read(config.acl_file.as_deref()).map_err(NodeError::Users)?;
-        let users = acl_file::users(config, text.as_deref(), &Users::default()).map_err(NodeError::Users)?;
+        let users = acl_file::users(config, acl_text, &Users::default()).map_err(NodeError::Users)?;
         if let Some(line) = acl_file::overridden(config, &users) {
             warn!(target: NODE, "{line}");
         }
@@ -519,6 +551,7 @@ impl Node {
             reporter,
             is_new: self.is_new,
             leaderless_since: None,
+            users_awaited_until: None,
             is_open: false,
             is_starting: true,
         })

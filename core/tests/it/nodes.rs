@@ -55,6 +55,7 @@ mod stages;
 mod streamed_replies;
 mod topology;
 mod transactions;
+mod users;
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::limits::{ELECTION_TICKS, TICK_MS};

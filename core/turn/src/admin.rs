@@ -9,7 +9,7 @@
 //! | `report` | INFO, PINION STAGES and others that query every core |
 //! | `info`, `keyspace`, `memory` | the text of INFO and MEMORY |
 //! | `clients`, `listing` | CLIENT, WAIT, MONITOR |
-//! | `users` | ACL |
+//! | `users`, `shared_users` | ACL, PINION USERS |
 //! | `cluster`, `replicas` | CLUSTER, PINION GROUPS, PINION GROUP |
 //! | `sentinel` | SENTINEL |
 //! | `slowness`, `spikes`, `watching` | SLOWLOG, LATENCY, PINION LATENCY |
@@ -30,6 +30,7 @@ pub mod memory;
 pub mod replicas;
 mod report;
 mod sentinel;
+mod shared_users;
 pub mod slowness;
 mod spikes;
 mod users;
@@ -69,6 +70,7 @@ pub struct Admin {
     /// A reusable buffer for encoding a reply.
     reply: Vec<u8>,
     sentinel: sentinel::Watch,
+    pub shared_users: shared_users::SharedUsers,
     /// Whether a client sent SHUTDOWN in this turn.
     pub stop_asked: bool,
 }

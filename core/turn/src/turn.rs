@@ -28,6 +28,7 @@
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |
 //! | `ranges` | new routes, and requests that old ones have misled |
 //! | `retry` | delays commands that a retry would reorder or fail |
+//! | `user_lease` | delays commands while the node may have outdated users |
 //! | `shutdown` | stops the core gracefully |
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
 
@@ -49,6 +50,7 @@ mod shipping;
 mod shutdown;
 mod streamed;
 mod transaction;
+mod user_lease;
 
 use std::rc::Rc;
 
@@ -74,6 +76,7 @@ use pinion_host::observe::stalls::Stall;
 use pinion_host::observe::{Observer, TurnClock};
 use pinion_host::{Inbox, Outbox};
 use pinion_script::Scripts;
+use pinion_shard::accounts::SharedAccounts;
 use pinion_shard::members::Level;
 use pinion_shard::transaction::Link;
 use pinion_shard::{CoreId, Groups};
@@ -82,6 +85,7 @@ use pinion_wal::task::{Class, Tasks};
 use pinion_wal::{Ticks, planted};
 use retry::LevelWait;
 use shutdown::Shutdown;
+use user_lease::UserLease;
 
 use crate::admin;
 use crate::admin::Admin;
@@ -135,6 +139,7 @@ pub struct Core<O> {
     observer: Observer,
     shutdown: Shutdown,
     level_wait: LevelWait,
+    user_lease: UserLease,
     /// The tasks that the groups spawn.
     tasks: Tasks,
     /// The duration of the last turn. The next background slice may take as long.
@@ -193,7 +198,7 @@ impl<O: Owner> Core<O> {
             settings.objects.clone(),
         );
         cluster.peering.iter_mut().for_each(|peering| peering.links.check_starts(owner.register().cloned()));
-        Self {
+        let mut this = Self {
             coordinator: Coordinator::new(link),
             job_flight: None,
             notes: notes::Notes::default(),
@@ -219,6 +224,7 @@ impl<O: Owner> Core<O> {
             ),
             shutdown: Shutdown::default(),
             level_wait: LevelWait::default(),
+            user_lease: UserLease::default(),
             tasks,
             turn_micros: 0,
             random: fastrand::Rng::with_seed(seed),
@@ -226,7 +232,10 @@ impl<O: Owner> Core<O> {
             run_background: Self::run_background,
             settings,
             live,
-        }
+        };
+        // No client may connect while the users of the files are in force.
+        this.follow_shared_users();
+        this
     }
 
     /// Makes the core report the durations of its disk syncs, which `times` measures.
@@ -361,6 +370,9 @@ impl<O: Owner> Core<O> {
 
     /// Advances the clock, and takes over what other threads published since the last turn.
     fn begin_turn(&mut self, now: Now, inbox: &mut Inbox) {
+        if self.cluster.peering.is_some() {
+            self.look_at_user_lease(now.mono);
+        }
         let mut admin = self.admin();
         admin.refresh_settings();
         admin.refresh_users();
@@ -436,6 +448,7 @@ impl<O: Owner> Core<O> {
         self.exchange().mark_proposed(ended);
         self.connections.router.mark_answered(begun, ended);
         let ready = self.tasks.run(Class::Apply, TASK_MICROS);
+        self.follow_shared_users();
         self.wake_siblings(outbox);
         self.send_notes(outbox);
         self.bus().flush(outbox);
@@ -446,6 +459,23 @@ impl<O: Owner> Core<O> {
             self.exchange().flush_peers(outbox);
         }
         ready
+    }
+
+    #[inline]
+    fn follow_shared_users(&mut self) {
+        let is_behind = |accounts: &SharedAccounts| match accounts.version() {
+            0 => accounts.is_expected(),
+            version => version > self.access.users.shared_version(),
+        };
+        if self.settings.core == CoreId(0) && self.owner.register().is_some_and(|it| is_behind(&it.accounts))
+        {
+            let ticket = self.random.u64(..);
+            self.admin().install_shared_users(ticket);
+        }
+        if self.admin.shared_users.has_pending() {
+            let ticket = self.random.u64(..);
+            self.admin().advance_user_changes(ticket);
+        }
     }
 
     #[inline]
@@ -519,6 +549,8 @@ impl<O: Owner> Core<O> {
             self.bus.next_deadline(self.clock.now.mono),
             self.shutdown.deadline(),
             self.level_wait.next_deadline(self.clock.now.mono),
+            self.user_lease.next_deadline(self.clock.now.mono),
+            self.admin.shared_users.next_deadline(self.clock.now.mono),
         ];
         for at in deadlines.into_iter().flatten() {
             outbox.wake_at(at);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::Groups;
+use crate::catalog::accounts::Edit;
 use crate::catalog::{Catalog, Checkpoint, Delta, Refusal, Request, to_json};
 use crate::members::Level;
 use crate::register::board::Note;
@@ -54,6 +55,9 @@ impl Groups {
             posted.catalog = catalog.or(posted.catalog.take());
         });
         self.look_at_board();
+        if self.env.core == CoreId(0) {
+            self.open_accounts();
+        }
     }
 
     fn applied_catalog(&self) -> Option<&Arc<Catalog>> {
@@ -102,6 +106,8 @@ impl Groups {
     pub(super) fn receive_note(&mut self, json: &[u8]) {
         match serde_json::from_slice(json) {
             Ok(Note::Report(report)) => self.absorb_report(report),
+            Ok(Note::LeaseRequest(request)) => self.grant_lease(request),
+            Ok(Note::LeaseAnswer(answer)) => self.take_lease(answer),
             Ok(note) => self.env.board().leave(note),
             Err(_) => {}
         }
@@ -138,22 +144,35 @@ impl Groups {
         let mut next = Catalog::clone(&before);
         let (mut requests, notes) = (0, self.env.board().take_notes());
         let is_scheduling = notes.contains(&Note::Schedule);
+        let accounts = self.applied_accounts().cloned().unwrap_or_default();
+        let mut edits = Vec::<Edit>::new();
         for note in notes {
             match note {
                 // One request per version, so that a repeated request cannot start a second job.
                 Note::Request { version, request, reason } if version == before.version && requests == 0 => {
                     requests += usize::from(next.request(&request, &reason, &members, time_ms).is_ok());
                 }
-                Note::Request { .. } | Note::Report(_) | Note::Schedule => {}
                 Note::Progress(progress) => next.advance(progress, time_ms),
+                Note::Edit(edit) if members.level >= Level::ACCOUNTS && accounts.accepts(&edit) => {
+                    // Only one edit can make the next version.
+                    if edit.ticket.is_none() || edits.iter().all(|other| other.ticket.is_none()) {
+                        edits.push(edit);
+                    }
+                }
+                _ => {}
             }
         }
         if is_scheduling {
             self.schedule(&mut next, time_ms);
         }
+        let mut delta = Delta::default();
         if next != *before {
             assert!(next.is_whole(), "a slot has no owner, or two");
-            let delta = to_json(&Delta::between(&logged.unwrap_or_default(), &next));
+            delta = Delta::between(&logged.unwrap_or_default(), &next);
+        }
+        delta.accounts = edits;
+        if delta != Delta::default() {
+            let delta = to_json(&delta);
             self.members[at].group.propose_control(&Control::Catalog { delta: &delta }, base, time_ms);
             self.mark(at);
         }

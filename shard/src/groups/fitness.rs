@@ -11,6 +11,8 @@ use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, Replies, ReplyError, planted}
 
 /// A core reports an outage after this long without a leader of the timestamp group. An election is shorter.
 const LEADERLESS_MS_MAX: u64 = 3_000;
+/// A core reports an outage after this long without a lease on the users. The first lease after a start takes less.
+const UNLEASED_MS_MAX: u64 = 2_000;
 /// A disk counts as full or failing for this long after the last sign of it, because a flush that tries again shows none.
 const FULL_MS: u64 = 1_000;
 
@@ -35,10 +37,11 @@ pub enum Outage {
     HungDisk,
     Removed,
     NoMajority,
+    UnconfirmedUsers,
 }
 
 impl Outage {
-    pub const ALL: [Self; 3] = [Self::HungDisk, Self::Removed, Self::NoMajority];
+    pub const ALL: [Self; 4] = [Self::HungDisk, Self::Removed, Self::NoMajority, Self::UnconfirmedUsers];
 
     /// Its label in metrics.
     #[must_use]
@@ -47,6 +50,7 @@ impl Outage {
             Self::HungDisk => "hung_disk",
             Self::Removed => "removed",
             Self::NoMajority => "no_majority",
+            Self::UnconfirmedUsers => "unconfirmed_users",
         }
     }
 
@@ -61,6 +65,9 @@ impl Outage {
                 "this node was removed from the cluster; stop it when `pinionctl cluster status` succeeds on another node"
             }
             Self::NoMajority => "no majority of the cluster is reachable; see `pinionctl cluster status`",
+            Self::UnconfirmedUsers => {
+                "this node cannot confirm that it has the current users; check its disk, and group 0 in `pinionctl cluster status`"
+            }
         }
     }
 }
@@ -125,7 +132,12 @@ impl Groups {
         }
         let is_leaderless =
             self.fitness.leaderless_since.is_some_and(|it| now >= it.plus_millis(LEADERLESS_MS_MAX));
-        is_leaderless.then_some(Outage::NoMajority)
+        if is_leaderless {
+            return Some(Outage::NoMajority);
+        }
+        let lease_end = self.env.peers.register.accounts.lease_end();
+        (now >= lease_end && now >= lease_end.plus_millis(UNLEASED_MS_MAX))
+            .then_some(Outage::UnconfirmedUsers)
     }
 
     #[doc(hidden)]

@@ -213,6 +213,7 @@ impl Groups {
             checkpoints: CheckpointRemoval::default(),
             laggards: Laggards::default(),
             oracle,
+            keeper: super::accounts::Keeper::default(),
             questions: super::replica_reads::Questions::new(seed),
             lifecycle: Lifecycle::default(),
             scheduling: Scheduling::new(now.mono),

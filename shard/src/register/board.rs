@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use crate::Layout;
+use crate::catalog::accounts::Edit;
 use crate::catalog::{Catalog, Checkpoint, Progress, Request};
 use crate::limits::NOTES_MAX;
 use crate::scheduler::report::{Mailbox, Report};
@@ -26,6 +27,33 @@ pub(crate) enum Note {
     Report(Report),
     /// From the scheduler to its own core: it has something to change.
     Schedule,
+    Edit(Edit),
+    LeaseRequest(LeaseRequest),
+    /// The only note that the leader sends.
+    LeaseAnswer(LeaseAnswer),
+}
+
+/// A member asks for a lease on the version of the accounts that it has installed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeaseRequest {
+    pub node: u64,
+    /// Tells this start of the member from others.
+    pub life: u64,
+    /// The member's monotonic clock, in nanoseconds.
+    pub sent: u64,
+    pub installed: u64,
+    /// A version that it has installed, and would find again after a restart.
+    pub stored: u64,
+}
+
+/// `life` and `sent` are those of the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeaseAnswer {
+    pub life: u64,
+    pub sent: u64,
+    pub is_granted: bool,
+    /// No member serves data with an older version.
+    pub settled: u64,
 }
 
 /// The contents of the board.

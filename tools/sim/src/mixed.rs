@@ -7,6 +7,7 @@
 //! | invariant | checked in |
 //! |---|---|
 //! | each reply agrees with the model of its feature, and no key expires early | `features` |
+//! | no node serves a user after the reply to a revocation | `features` |
 //! | a restored backup has whole transactions, and every write acknowledged before its cut | `features` |
 //! | under the fault of a minority, a client of a healthy node gets no error | `client` |
 //! | no replica halts, and voters change only if a majority of them holds the rows | `copies` |
@@ -57,6 +58,7 @@ struct Run {
     world: World,
     rng: fastrand::Rng,
     turn_micros: u64,
+    shares_users: bool,
     tasks: Vec<Task>,
     watch: Watch,
     copies: Copies,
@@ -77,6 +79,7 @@ pub fn run(seed: u64) -> Result<Report, String> {
         world: World::new(start_cluster(seed, &mut rng), rng.fork()),
         turn_micros: [500, 2_000, 2_000][rng.usize(..3)],
         reshaper: Reshaper::without_outages(seed, rng.bool(), [1, 2, 8][rng.usize(..3)]),
+        shares_users: seed % 3 == 2,
         rng,
         reshapes_until: Mono(u64::MAX),
         tasks: Vec::new(),
@@ -158,10 +161,14 @@ fn has_replaced(cluster: &Cluster, node: usize) -> bool {
 impl Run {
     fn phases(&mut self) -> Result<(), String> {
         self.run_until("the start", |_, scene| is_whole(&scene.patient.cluster))?;
-        self.finish("the first writes", features::prepare(self.world.clone()))?;
+        self.finish("the first writes", features::prepare(self.world.clone(), self.shares_users))?;
         self.world.scene().is_loaded = true;
         for feature in Feature::ALL {
-            if feature.is_essential() || self.rng.u8(..3) == 0 {
+            let is_used = match feature {
+                Feature::Users => self.shares_users,
+                _ => feature.is_essential() || self.rng.u8(..3) == 0,
+            };
+            if is_used {
                 self.tasks.extend(feature.start(&self.world));
             }
         }

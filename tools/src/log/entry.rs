@@ -153,11 +153,20 @@ fn control(control: &Control<'_>, whole: bool) -> Shown {
     }
 }
 
-/// The JSON of a control, without the encoded state that an adoption carries.
+/// The JSON of a control, without secrets and without the encoded state that an adoption carries.
 fn json_text(json: &[u8]) -> String {
     let Ok(mut value) = serde_json::from_slice::<Value>(json) else { return key_text(json) };
     if let Some(adopt) = value.get_mut("Adopt").and_then(Value::as_object_mut) {
         adopt.remove("state");
+    }
+    // These hold password hashes and secrets.
+    for edit in value.get_mut("accounts").and_then(Value::as_array_mut).into_iter().flatten() {
+        let changes = edit.get_mut("changes").and_then(Value::as_object_mut);
+        changes
+            .into_iter()
+            .flat_map(|it| it.values_mut())
+            .filter(|it| !it.is_null())
+            .for_each(|it| *it = json!("(secret)"));
     }
     value.to_string()
 }

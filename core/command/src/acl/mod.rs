@@ -27,6 +27,7 @@ mod log;
 mod redis;
 mod rule;
 mod selector;
+pub mod shared;
 mod user;
 mod users;
 

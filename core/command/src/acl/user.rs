@@ -248,10 +248,33 @@ impl User {
         &self.selectors
     }
 
-    /// The user as a line of an ACL file, without its end.
-    #[must_use]
-    pub fn line(&self) -> Vec<u8> {
-        let mut line = [b"user ", &self.name[..], b" "].concat();
+    /// Its root rules, and one more line for each selector. No rule has a blank in it.
+    pub(super) fn rules(&self) -> Vec<u8> {
+        let mut rules = Vec::new();
+        self.describe_root(&mut rules);
+        for selector in &self.selectors {
+            rules.push(b'\n');
+            selector.describe(&mut rules);
+        }
+        rules
+    }
+
+    /// The inverse of [`User::rules`]. It skips a rule that names a command of a later release, or a pattern after `~*`.
+    pub(super) fn from_rules(name: Vec<u8>, rules: &[u8]) -> Self {
+        let mut user = Self::new(0, name);
+        let mut lines = rules.split(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' '));
+        lines.next().into_iter().flatten().for_each(|rule| _ = user.apply(rule));
+        for line in lines {
+            let mut selector = Selector::new();
+            line.for_each(|rule| _ = selector.apply(rule));
+            user.has_open_selector |= selector.is_all();
+            user.selectors.push(selector);
+        }
+        user.unrestricted |= user.has_open_selector;
+        user
+    }
+
+    fn describe_root(&self, line: &mut Vec<u8>) {
         for flag in self.flags() {
             line.extend_from_slice(flag.as_bytes());
             line.push(b' ');
@@ -259,7 +282,14 @@ impl User {
         for password in &self.passwords {
             line.extend_from_slice(format!("#{password} ").as_bytes());
         }
-        self.root.describe(&mut line);
+        self.root.describe(line);
+    }
+
+    /// The user as a line of an ACL file, without its end.
+    #[must_use]
+    pub fn line(&self) -> Vec<u8> {
+        let mut line = [b"user ", &self.name[..], b" "].concat();
+        self.describe_root(&mut line);
         for selector in &self.selectors {
             line.extend_from_slice(b" (");
             selector.describe(&mut line);

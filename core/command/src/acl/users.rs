@@ -18,6 +18,7 @@ pub struct Users {
     default: Arc<User>,
     /// Numbers below were given to users.
     next_id: u64,
+    shared_version: u64,
 }
 
 impl Users {
@@ -30,13 +31,36 @@ impl Users {
         }
         let default = Arc::new(user);
         let by_name = BTreeMap::from([(DEFAULT.to_vec(), default.clone())]);
-        Self { by_name, default, next_id: 1 }.with_password(password)
+        Self { by_name, default, next_id: 1, shared_version: 0 }.with_password(password)
     }
 
     /// The user of a connection that has not said who it is.
     #[must_use]
     pub const fn default_user(&self) -> &Arc<User> {
         &self.default
+    }
+
+    /// The version of the cluster's accounts that these users are, or 0 if they are the node's own.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn shared_version(&self) -> u64 {
+        self.shared_version
+    }
+
+    /// Other users in the place of these. Each comes with whether it keeps the connections of its namesake.
+    pub(super) fn replaced(&self, shared_version: u64, all: impl Iterator<Item = (Arc<User>, bool)>) -> Self {
+        let by_name = BTreeMap::from([(DEFAULT.to_vec(), self.default.clone())]);
+        let mut users =
+            Self { by_name, default: self.default.clone(), next_id: self.next_id, shared_version };
+        for (mut user, continues) in all {
+            let id =
+                self.get(&user.name).filter(|_| continues).map_or_else(|| users.fresh(b"").id, |old| old.id);
+            if user.id != id {
+                Arc::make_mut(&mut user).id = id;
+            }
+            users.put(user);
+        }
+        users
     }
 
     /// The user of this name.
@@ -70,8 +94,8 @@ impl Users {
         !self.default.is_open() && self.authenticate(DEFAULT, password).is_some()
     }
 
-    fn put(&mut self, user: User) {
-        let user = Arc::new(user);
+    fn put(&mut self, user: impl Into<Arc<User>>) {
+        let user: Arc<User> = user.into();
         if user.name == DEFAULT {
             self.default = user.clone();
         }

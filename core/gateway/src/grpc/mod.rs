@@ -150,9 +150,14 @@ impl Grpc {
         self.directory.login(&decoded[..colon], &decoded[colon + 1..])
     }
 
-    fn authorize(&self, credentials: Option<&HeaderValue>, access: Access) -> Result<(), Status> {
+    async fn authorize(&self, credentials: Option<&HeaderValue>, access: Access) -> Result<(), Status> {
         if access == Access::Public {
             return Ok(());
+        }
+        if !self.directory.confirm().await {
+            return Err(Status::unavailable(
+                "this node cannot confirm that it has the current users. Try another node",
+            ));
         }
         let Some(caller) = credentials.and_then(|text| self.login(text)).or_else(|| self.directory.anyone())
         else {
@@ -207,7 +212,7 @@ impl Grpc {
         begun: Instant,
     ) -> Result<Response, Status> {
         let credentials = request.headers().get(AUTHORIZATION).cloned();
-        self.authorize(credentials.as_ref(), method.access)?;
+        self.authorize(credentials.as_ref(), method.access).await?;
         let deadline =
             match request.headers().get("grpc-timeout").map(|text| wire::parse_timeout(text.as_bytes())) {
                 Some(None) => return Err(Status::invalid_argument("grpc-timeout is malformed")),

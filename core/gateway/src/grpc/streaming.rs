@@ -48,8 +48,8 @@ impl Call<'_> {
     }
 
     /// A stream can outlast the rights of its user, so each use checks them again.
-    fn require(&self, rights: &'static [Right]) -> Result<(), Status> {
-        self.grpc.authorize(self.credentials.as_ref(), Access::With(rights))
+    async fn require(&self, rights: &'static [Right]) -> Result<(), Status> {
+        self.grpc.authorize(self.credentials.as_ref(), Access::With(rights)).await
     }
 
     async fn next_operation(&mut self) -> Result<Operation, Status> {
@@ -58,8 +58,8 @@ impl Call<'_> {
         let TransactRequest { operation } = self.messages.next().await?.ok_or_else(ended)?;
         let operation = operation.ok_or_else(|| Status::invalid_argument("the request has no operation"))?;
         match operation {
-            Operation::Get(_) | Operation::Scan(_) => self.require(&[Right::Read])?,
-            Operation::Put(_) | Operation::Delete(_) => self.require(&[Right::Write])?,
+            Operation::Get(_) | Operation::Scan(_) => self.require(&[Right::Read]).await?,
+            Operation::Put(_) | Operation::Delete(_) => self.require(&[Right::Write]).await?,
             Operation::Begin(_) | Operation::Commit(_) | Operation::Rollback(_) => {}
         }
         Ok(operation)
@@ -111,7 +111,7 @@ impl Call<'_> {
         let kv = &self.grpc.kv;
         let mut changes = kv.ordered.watch_routes();
         loop {
-            self.require(&[Right::Read])?;
+            self.require(&[Right::Read]).await?;
             let version = kv.catalog_version().await?;
             if version < known {
                 return Err(Status::out_of_range(format!(

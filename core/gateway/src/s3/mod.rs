@@ -131,6 +131,9 @@ impl S3 {
                 let mut request = Request::parse(head, &self.domains)?;
                 let entry = operation::find(&request)?;
                 name = entry.name;
+                if !self.directory.confirm().await {
+                    return Err(crate::service::Refusal::Overloaded.into());
+                }
                 let chain = self.authenticate(&mut request)?;
                 entry.authorize(&request)?;
                 entry.check(&request)?;

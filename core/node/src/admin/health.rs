@@ -55,7 +55,8 @@ pub fn health_metrics(board: &Board, answers: &[Option<CoreFigures>]) -> String 
         "1 if /readyz succeeds",
         gauge((board.health(answers) == Health::Good).into()),
     );
-    let help = "1 if the node cannot serve for this cause: hung_disk, no_majority or removed";
+    let help =
+        "1 if the node cannot serve for this cause: hung_disk, no_majority, removed or unconfirmed_users";
     registry.register("outage", help, family("cause", &outages));
     let help = "How long the oldest disk operation has been stalled";
     registry.register("disk_stalled_seconds", help, ConstGauge::new(stalled_ms as f64 / 1e3));

@@ -1,16 +1,37 @@
 //! Maps the access keys and the rights of gateways to ACL users.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use pinion_command::acl::{User, Users};
+use pinion_command::acl::{User, Users, shared};
 use pinion_command::mesh::publish::Published;
 use pinion_command::protocol::resp::OwnedRequest;
 use pinion_gateway::access::{AccessKeys, Caller, Directory, Right};
+use pinion_host::config::Live;
+use pinion_host::host::linux::Siblings;
+use pinion_shard::accounts::KEY;
+use pinion_shard::members::Register;
+
+use super::host::Boxed;
+
+/// A request that waits for the node's lease on its users looks this often.
+const POLL: Duration = Duration::from_millis(10);
 
 #[derive(Clone)]
 pub(super) struct Accounts {
     pub users: Published<Users>,
+    /// Those of the node's file. They count only until the cluster shares its own.
     pub access_keys: Published<Option<AccessKeys>>,
+    pub register: Arc<Register>,
+    pub cores: Arc<Siblings>,
+    pub live: Published<Live>,
+}
+
+impl Accounts {
+    fn has_keys(&self) -> bool {
+        self.access_keys.newest().is_some()
+            || self.register.accounts.get().is_some_and(|shared| shared.with_prefix(KEY).next().is_some())
+    }
 }
 
 /// A user has a right on a resource if it may run this command on a key with the resource's name.
@@ -37,13 +58,29 @@ fn caller(user: Arc<User>) -> Caller {
 }
 
 impl Directory for Accounts {
+    fn confirm(&self) -> Boxed<'_, bool> {
+        Box::pin(async {
+            let begun = self.cores.now();
+            while self.register.accounts.lease_end() <= begun {
+                if begun.plus_millis(self.live.newest().request_timeout_ms) <= self.cores.now() {
+                    return false;
+                }
+                tokio::time::sleep(POLL).await;
+            }
+            true
+        })
+    }
+
     fn anyone(&self) -> Option<Caller> {
         let user = self.users.newest().default_user().clone();
-        (self.access_keys.newest().is_none() && user.is_open()).then(|| caller(user))
+        (!self.has_keys() && user.is_open()).then(|| caller(user))
     }
 
     fn find(&self, key_id: &str) -> Option<(String, Caller)> {
-        let [secret, name] = Option::as_ref(&self.access_keys.newest())?.get(key_id)?.clone();
+        let [secret, name] = match self.register.accounts.get() {
+            Some(accounts) => shared::find_key(&accounts, key_id)?,
+            None => Option::as_ref(&self.access_keys.newest())?.get(key_id)?.clone(),
+        };
         let user = self.users.newest().get(name.as_bytes()).filter(|user| user.is_enabled())?.clone();
         Some((secret, caller(user)))
     }
@@ -51,6 +88,6 @@ impl Directory for Accounts {
     fn login(&self, name: &[u8], password: &[u8]) -> Option<Caller> {
         // A user without a password would open a port that only access keys were meant to open.
         let user = self.users.newest().authenticate(name, password)?.clone();
-        (!user.needs_no_password() || self.access_keys.newest().is_none()).then(|| caller(user))
+        (!user.needs_no_password() || !self.has_keys()).then(|| caller(user))
     }
 }

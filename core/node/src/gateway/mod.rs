@@ -112,8 +112,14 @@ impl Gateways {
         say: &mut dyn FnMut(&str),
     ) -> Result<(), NodeError> {
         let Self { listeners, mut object_store, config, access_keys, metrics } = self;
-        let (accounts, scheme) =
-            (Accounts { users: users.clone(), access_keys }, if config.has_tls { "https" } else { "http" });
+        let scheme = if config.has_tls { "https" } else { "http" };
+        let accounts = Accounts {
+            users: users.clone(),
+            access_keys,
+            register: register.clone(),
+            cores: cores.clone(),
+            live: live.clone(),
+        };
         let shared = Shared {
             cores: cores.clone(),
             register: register.clone(),

@@ -6,7 +6,7 @@ use super::admin::{admin_of, get, path};
 use super::process::{Scratch, Server, outcome, pinion};
 
 /// The status line and the rest of the response to ListTables.
-fn list_tables(server: &Server, headers: &str) -> (String, String) {
+pub(super) fn list_tables(server: &Server, headers: &str) -> (String, String) {
     let (_, rest) = server.said.split_once("dynamodb gateway on http://").expect("it says where");
     let address: SocketAddr =
         rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");

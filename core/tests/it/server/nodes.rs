@@ -7,6 +7,7 @@ mod names;
 mod repair;
 mod scripts;
 mod tls;
+mod users;
 
 use super::*;
 

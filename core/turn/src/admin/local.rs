@@ -1,11 +1,12 @@
 //! Commands that a core answers from the connection and the settings alone.
 
 use std::cell::RefCell;
+use std::convert::Infallible;
 
 use pinion_cluster::cluster::Cluster;
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::exchange::message::Subject;
-use pinion_command::acl::{Reason, Users};
+use pinion_command::acl::{Hash, Reason, Users};
 use pinion_command::command::{CommandError, CommandId, Done, Local, Replies, Server, answer};
 use pinion_command::mesh::chore::Chore;
 use pinion_command::mesh::publish::Seen;
@@ -14,6 +15,7 @@ use pinion_host::ConnId;
 use pinion_host::config::{Live, LiveError, NOTIFY_KEYSPACE_EVENTS, TLS_FILES};
 
 use super::Context;
+use super::shared_users::Change;
 use crate::connection::Flow;
 use crate::connection::gathering::Report;
 use crate::settings::Settings;
@@ -54,16 +56,13 @@ impl Server for Face<'_> {
         self.settings.databases
     }
 
-    fn set(&self, changes: &[(&str, &str)], password: Option<&[u8]>) -> Result<(), String> {
+    /// The caller changes the password afterwards, because that may need the cluster.
+    fn set(&self, changes: &[(&str, &str)], _password: Option<&[u8]>) -> Result<(), String> {
         let changed = |live: &Live| {
             let mut live = live.with(changes.iter().copied())?;
             // Other nodes may have another value, even if this one stays the same.
             live.notifications.is_new |=
                 changes.iter().any(|(name, _)| name.eq_ignore_ascii_case(NOTIFY_KEYSPACE_EVENTS));
-            if let Some(password) = password {
-                let password = (!password.is_empty()).then_some(password);
-                self.users.published().update(|users| Ok::<_, LiveError>(users.with_password(password)))?;
-            }
             Ok::<_, LiveError>(live)
         };
         self.live.published().update(changed).map_err(|refused| refused.to_string())
@@ -119,10 +118,13 @@ impl<O: Owner> Context<'_, O> {
         reply.clear();
         let done = self.answer_local(conn, local, &request, &mut reply);
         if local == Local::ConfigSet && reply.starts_with(b"+") {
+            let shared_change = self.set_own_password(&request);
             // What follows in the same turn sees it, and every core has when it is answered, those that sleep included.
             self.refresh_settings();
             self.refresh_users();
-            if sets_events {
+            if let Some(change) = shared_change {
+                self.change_shared_users(conn, command, change);
+            } else if sets_events {
                 self.bus().confirm_settings(conn);
             } else {
                 self.ask_cores(conn, command, Report::Done, Subject::Look, &[]);
@@ -143,6 +145,15 @@ impl<O: Owner> Context<'_, O> {
             self.connections.drain(conn);
         }
         Flow::Next
+    }
+
+    /// Carries out the `requirepass` of a CONFIG SET, or returns the change that the cluster must make instead.
+    fn set_own_password(&self, request: &Request<'_>) -> Option<Change> {
+        let mut pairs = request.args(2).step_by(2).zip(request.args(3).step_by(2));
+        let (_, password) = pairs.find(|(name, _)| name.eq_ignore_ascii_case(b"requirepass"))?;
+        let password = (!password.is_empty()).then_some(password);
+        let changed = self.change_own_users(|users| Ok::<_, Infallible>(users.with_password(password)));
+        changed.is_none().then(|| Change::of_password(password.map(Hash::of)))
     }
 
     /// Executes a local command and appends its reply to `reply`.

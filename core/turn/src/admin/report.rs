@@ -280,6 +280,8 @@ impl<O: Owner> Context<'_, O> {
                 Kind::Said(words) => encoder.simple(words),
                 Kind::Counted(count) => encoder.integer(count as i64),
                 Kind::Denials { count } => self.encode_denials(count, &answers, &mut encoder),
+                // A change of shared users brings its whole reply.
+                Kind::Chore if answers[0][0].is_ascii_punctuation() => encoder.raw(&answers[0]),
                 Kind::Chore => match chore::read_answer(&answers[0]) {
                     Ok(()) => encoder.ok(),
                     Err(why) => encoder.error(format!("ERR {why}").as_bytes()),

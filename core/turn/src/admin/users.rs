@@ -10,6 +10,7 @@ use pinion_command::protocol::resp::{Encoder, Request, parse_i64};
 use pinion_host::ConnId;
 
 use super::Context;
+use super::shared_users::Change;
 use crate::connection::gathering::Report as Kind;
 
 /// Entries that ACL LOG shows unless it is told.
@@ -21,6 +22,10 @@ impl<O: Owner> Context<'_, O> {
             AclAsk::SetUser => self.set_user(conn, command, &request),
             AclAsk::DelUser => self.delete_users(conn, command, &request),
             AclAsk::Log => self.denials(conn, command, &request),
+            AclAsk::Load if self.are_users_shared() => {
+                self.change_shared_users(conn, command, Change::Load);
+                Ok(())
+            }
             AclAsk::Load => {
                 self.chore(conn, command, Chore::LoadUsers);
                 Ok(())
@@ -62,6 +67,21 @@ impl<O: Owner> Context<'_, O> {
         told
     }
 
+    /// Changes the users of this node, unless the cluster shares them.
+    pub(super) fn change_own_users<E>(
+        &self,
+        change: impl FnOnce(&acl::Users) -> Result<acl::Users, E>,
+    ) -> Option<Result<(), E>> {
+        // Core 0 installs shared users under the same lock, after the register has them.
+        let change = |users: &acl::Users| {
+            if self.are_users_shared() { Err(None) } else { change(users).map_err(Some) }
+        };
+        match self.access.users.published().update(change) {
+            Ok(()) => Some(Ok(())),
+            Err(error) => error.map(Err),
+        }
+    }
+
     fn set_user<'a>(
         &mut self,
         conn: ConnId,
@@ -72,11 +92,14 @@ impl<O: Owner> Context<'_, O> {
         if acl::has_blanks(name) {
             return Err(CommandError::Text("ERR Usernames can't contain spaces or null characters"));
         }
-        let changed = self.access.users.published().update(|users| users.with(name, request.args(3)));
-        match changed {
+        match self.change_own_users(|users| users.with(name, request.args(3))) {
+            None => {
+                let rules = request.args(3).map(<[u8]>::to_vec).collect();
+                self.change_shared_users(conn, command, Change::Set(name.to_vec(), rules));
+            }
             // Every core takes a turn, and disconnects the subscribers that have lost a channel.
-            Ok(()) => self.ask_cores(conn, command, Kind::Done, Subject::Look, &[]),
-            Err(error) => self.connections.answer(conn, |encoder| encoder.error(&error.text())),
+            Some(Ok(())) => self.ask_cores(conn, command, Kind::Done, Subject::Look, &[]),
+            Some(Err(error)) => self.connections.answer(conn, |encoder| encoder.error(&error.text())),
         }
         self.refresh_users();
         Ok(())
@@ -98,7 +121,14 @@ impl<O: Owner> Context<'_, O> {
             deleted = gone;
             Ok::<_, CommandError<'a>>(users)
         };
-        self.access.users.published().update(without)?;
+        if self.change_own_users(without).transpose()?.is_none() {
+            self.change_shared_users(
+                conn,
+                command,
+                Change::Delete(request.args(2).map(<[u8]>::to_vec).collect()),
+            );
+            return Ok(());
+        }
         self.ask_cores(conn, command, Kind::Counted(deleted), Subject::Look, &[]);
         self.refresh_users();
         Ok(())

@@ -218,6 +218,8 @@ pub struct Connection {
     pub(crate) transaction: Option<Box<Transaction>>,
     /// Set if the next command must wait until every earlier one is answered.
     pub(crate) fence: Option<Fence>,
+    /// When its commands stop waiting for the node's lease on its users.
+    pub(crate) lease_deadline: Option<Mono>,
     /// Whether its client has gone, while commands that it had sent still run.
     pub(crate) is_lost: bool,
     /// The order of its pipeline across groups.
@@ -289,6 +291,7 @@ impl Connection {
             replica_reads: None,
             transaction: None,
             fence: None,
+            lease_deadline: None,
             is_lost: false,
             order: None,
             subscribed: None,

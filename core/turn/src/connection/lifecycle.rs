@@ -9,7 +9,7 @@ use pinion_host::{Address, ConnId};
 use pinion_shard::CoreId;
 
 use super::Connections;
-use super::conn::{Connection, Phase, Session};
+use super::conn::{Connection, Monitoring, Phase, Session};
 
 /// Numbers of clients are given out so that cores never give the same: the core, then a count.
 const CLIENTS_PER_CORE: u64 = 1 << 40;
@@ -83,6 +83,16 @@ impl Connections {
         };
         let left: Vec<ConnId> = self.router.conns.iter_mut().filter_map(left).collect();
         left.into_iter().for_each(|conn| self.drain(conn));
+    }
+
+    /// Drains the connections that get data without asking: subscribers, monitors and tracking clients.
+    #[cold]
+    pub fn drain_listeners(&mut self) {
+        let listens = |it: &&Connection| {
+            it.is_subscriber() || it.monitoring != Monitoring::No || it.session.client.tracking.is_some()
+        };
+        let listeners: Vec<ConnId> = self.router.conns.iter().filter(listens).map(|it| it.id).collect();
+        listeners.into_iter().for_each(|conn| self.drain(conn));
     }
 
     /// Drains every connection, because the core stops.

@@ -434,6 +434,9 @@ impl<O: Owner> Core<O> {
             }
             // `Action` cannot gain a variant, so these commands share the one that leaves parsing to its handler.
             Action::Debug if command == SENTINEL => self.admin().sentinel(conn, &request),
+            Action::Debug if command == PINION && request.arg(1).eq_ignore_ascii_case(b"users") => {
+                self.admin().users_command(conn, command, &request);
+            }
             Action::Debug if command == PINION => self.choose_order(conn, &request),
             Action::Debug => self.admin().debug(conn, command, request),
             Action::Cluster(ask) => self.admin().cluster(conn, command, ask, request),

@@ -51,6 +51,7 @@ impl<O: Owner> Core<O> {
         self.sender().count_copies();
         self.connections.end_waits();
         self.end_level_wait();
+        self.end_user_lease_wait();
         self.sender().follow_parked();
         intake::resume_backlog(self);
         self.sender().ask_next_pages();
@@ -93,7 +94,9 @@ impl<O: Owner> Core<O> {
             Event::Closed { conn } => connections.forget(conn),
             Event::ChoreDone { ticket: chore::NOBODY, .. } => {}
             Event::ChoreDone { ticket, chunk } => {
-                connections.router.deliver_answer(ticket, 0, inbox.bytes(chunk))
+                if !self.admin.shared_users.take_files(ticket, inbox.bytes(chunk)) {
+                    connections.router.deliver_answer(ticket, 0, inbox.bytes(chunk));
+                }
             }
             Event::Stop => {
                 self.shutdown.begin(self.clock.now.mono);

@@ -81,6 +81,11 @@ impl<O: Owner> Core<O> {
         action: &Action<'_>,
         request: &Request<'_>,
     ) -> Option<Flow> {
+        if self.user_lease.is_missing
+            && let Some(flow) = self.await_user_lease(conn, command, action, request)
+        {
+            return Some(flow);
+        }
         let (router, access) = (&mut self.connections.router, access_of(action));
         let (retries, connection) = (router.flights.retries()?, router.conns.get_mut(conn)?);
         let (reads, is_owed) = (&mut connection.reads, !connection.ring.is_empty());

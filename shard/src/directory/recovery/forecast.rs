@@ -44,7 +44,7 @@ impl Course {
                         }
                         Control::Catalog { delta } => {
                             let delta: Delta = serde_json::from_slice(delta).unwrap_or_default();
-                            delta.apply(Arc::make_mut(state.catalog.get_or_insert_default()));
+                            state.apply_delta(delta);
                         }
                         Control::HandOver { step } => {
                             steps.extend(serde_json::from_slice(step).ok().map(|step| (entry.index, step)));

@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use pinion_lsm::{Cell, Get, KeyRange, Tree};
 use pinion_wal::collect::CollectTree as _;
@@ -514,7 +513,7 @@ impl Store {
             Control::Nothing => {}
             Control::Catalog { delta } => {
                 let delta: Delta = serde_json::from_slice(delta).map_err(|_| HaltCause::UnknownControl)?;
-                delta.apply(Arc::make_mut(self.state.catalog.get_or_insert_default()));
+                self.state.apply_delta(delta);
             }
             Control::HandOver { step } => self.take_step(step)?,
         }

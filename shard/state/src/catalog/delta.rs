@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use pinion_wal::collect::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
+use super::accounts::Edit;
 use super::{Catalog, GroupRecord, Job, NodeRecord};
 
 /// The changed entries of a map. `None` removes one.
@@ -24,6 +25,9 @@ pub struct Delta {
     nodes: Changes<u64, NodeRecord>,
     settings: Changes<String, u64>,
     ranges_chosen: u32,
+    /// They need feature level 2.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accounts: Vec<Edit>,
 }
 
 fn changes<K: Ord + Clone, V: PartialEq + Clone>(
@@ -55,7 +59,13 @@ impl Delta {
             nodes: changes(&old.nodes, &new.nodes),
             settings: changes(&old.settings, &new.settings),
             ranges_chosen: new.ranges_chosen,
+            accounts: Vec::new(),
         }
+    }
+
+    /// Whether it has more than edits of the accounts.
+    pub(crate) const fn changes_catalog(&self) -> bool {
+        self.version > 0
     }
 
     /// Changes nothing unless the catalog has the version that the delta was made for.

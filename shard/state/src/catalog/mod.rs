@@ -6,11 +6,13 @@
 //!
 //! | module | job |
 //! |---|---|
+//! | `accounts` | the users and access keys that the cluster shares |
 //! | `change` | the requests of operators and the reports of groups, as pure functions |
 //! | `delta` | the difference between two versions |
 //! | `settings` | the definitions of the cluster-wide settings |
 //! | `checkpoint` | names the rows of a hand-over |
 
+pub mod accounts;
 mod change;
 mod checkpoint;
 mod delta;

@@ -15,6 +15,9 @@ impl Level {
     pub const OPERATIONS: Self = Self(1);
     /// Adds the formats of release 0.3, such as fields and members above 32 KiB, and exec level 2.
     pub const LONG_MEMBERS: Self = Self(2);
+    /// Group 0 may hold the users and access keys of the cluster.
+    #[doc(hidden)]
+    pub const ACCOUNTS: Self = Self(2);
     /// The highest that this program has.
     pub const OWN: Self = Self::LONG_MEMBERS;
 

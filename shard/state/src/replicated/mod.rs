@@ -23,11 +23,12 @@ use sessions::Sessions;
 pub use tenure::Fence;
 use tenure::Tenure;
 
-use crate::catalog::Catalog;
+use crate::catalog::accounts::Accounts;
+use crate::catalog::{Catalog, Delta};
 use crate::encoding::digest::Digest;
 use crate::membership::configuration::Configuration;
 use crate::membership::members::Level;
-use crate::{RangeId, SLOT_COUNT, Slot, Timestamp, planted};
+use crate::{NodeId, RangeId, SLOT_COUNT, Slot, Timestamp, planted};
 
 const VERSION: u16 = 1;
 /// More in the version of the same fields, behind some of the commands of the entry after the boundary: those up to the last timestamp.
@@ -54,7 +55,9 @@ const TENURE: u16 = 512;
 const CATALOG: u16 = 1024;
 /// Added to the version when the list of missing replies comes last.
 const REPLIES: u16 = 2048;
-const VERSION_MAX: u16 = VERSION + (2 * REPLIES - 1);
+/// Added to the version when the accounts follow the catalog.
+const ACCOUNTS: u16 = 4096;
+const VERSION_MAX: u16 = VERSION + (2 * ACCOUNTS - 1);
 
 /// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -93,6 +96,9 @@ pub struct State {
     /// Of group 0, after the first change of the catalog.
     #[doc(hidden)]
     pub catalog: Option<Arc<Catalog>>,
+    /// Of group 0, if the cluster shares its users.
+    #[doc(hidden)]
+    pub accounts: Option<Arc<Accounts>>,
     pub(crate) marks: FlushMarks,
     owned: Vec<Owned>,
     /// Whether the group has ever owned a range.
@@ -222,6 +228,22 @@ impl State {
         self.catalog.as_deref()
     }
 
+    /// Applies an entry of group 0.
+    #[doc(hidden)]
+    pub fn apply_delta(&mut self, mut delta: Delta) {
+        for edit in std::mem::take(&mut delta.accounts) {
+            let accounts = Arc::make_mut(self.accounts.get_or_insert_default());
+            accounts.apply(edit);
+            if let Some(configuration) = &self.configuration {
+                accounts.retain_nodes(|node| configuration.members.has(NodeId(node)));
+            }
+        }
+        self.accounts.take_if(|accounts| accounts.version == 0);
+        if delta.changes_catalog() {
+            delta.apply(Arc::make_mut(self.catalog.get_or_insert_default()));
+        }
+    }
+
     /// Makes `slots` the only range of a group, in a new epoch.
     #[doc(hidden)]
     pub fn own_only(&mut self, range: RangeId, epoch: u64, slots: &Range<u16>) {
@@ -279,6 +301,7 @@ impl State {
             + more(is_spanned, SPANNED)
             + more(self.tenure != Tenure::default(), TENURE)
             + more(self.catalog.is_some(), CATALOG)
+            + more(self.accounts.is_some(), ACCOUNTS)
             + more(!self.replies.is_empty(), REPLIES)
             + more(!self.databases.is_identity(), SWAPPED)
             + more(self.is_founded && self.owned.is_empty(), EMPTIED)
@@ -332,6 +355,9 @@ impl State {
         }
         if let Some(catalog) = &self.catalog {
             put_json(&mut out, &**catalog);
+        }
+        if let Some(accounts) = &self.accounts {
+            put_json(&mut out, &**accounts);
         }
         out.extend_from_slice(&self.replies);
         out.into()
@@ -409,6 +435,9 @@ impl State {
         }
         if flags & CATALOG != 0 {
             state.catalog = Some(Arc::new(take_json(rest)?));
+        }
+        if flags & ACCOUNTS != 0 {
+            state.accounts = Some(Arc::new(take_json(rest)?));
         }
         Some(state)
     }

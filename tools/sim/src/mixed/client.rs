@@ -291,6 +291,11 @@ impl Client {
         self.expect_replies(expected).await
     }
 
+    /// Whether a fault excuses the last request.
+    pub fn is_excused(&self) -> bool {
+        self.world.scene().is_excused(self.line.node, self.last.0)
+    }
+
     /// A violation that names the last request.
     pub fn violation(&self, what: &str) -> Stop {
         let ((sent, request), node) = (&self.last, self.line.node);

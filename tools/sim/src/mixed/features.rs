@@ -10,6 +10,7 @@ mod order;
 mod records;
 mod scripts;
 mod time;
+mod users;
 
 use std::ops::Range;
 
@@ -40,6 +41,8 @@ pub(super) enum Feature {
     Messages,
     /// One of the [workloads](crate::workload) whose clients share their keys.
     SharedKeys,
+    /// It runs in the seeds whose cluster shares its users.
+    Users,
 }
 
 #[derive(Clone, Default)]
@@ -64,7 +67,7 @@ pub(super) struct Models {
 }
 
 impl Feature {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Pipelines,
         Self::OldFacts,
         Self::Databases,
@@ -80,6 +83,7 @@ impl Feature {
         Self::Records,
         Self::Messages,
         Self::SharedKeys,
+        Self::Users,
     ];
 
     /// Whether every seed runs it. These two write and read all ranges.
@@ -138,6 +142,7 @@ impl Feature {
             Self::Backups => backups::backup(world).await,
             Self::Records => records::transactions(world, round).await,
             Self::Messages => messages::publish(world, round).await,
+            Self::Users => users::revoke(world, round).await,
             Self::SharedKeys => converse(world, world.with_workload(Workload::begin)).await,
         }
     }
@@ -192,7 +197,10 @@ async fn insist(world: &World, attempt: impl AsyncFn() -> Outcome) -> Result<(),
 }
 
 /// Creates the first facts, before any fault.
-pub(super) async fn prepare(world: World) -> Result<(), String> {
+pub(super) async fn prepare(world: World, shares_users: bool) -> Result<(), String> {
+    if shares_users {
+        insist(&world, async || users::share(&world).await).await?;
+    }
     insist(&world, async || data::flush_all(&world).await).await
 }
 

@@ -186,6 +186,27 @@ fn assert_rows(site: &Site, steps: usize, has_collections: bool) {
     }
 }
 
+/// The nodes keep their own users until an operator shares them.
+fn share_users(site: &Site) {
+    let has_user = |node| Connection::to(site, node).strings(&["ACL", "USERS"]).contains(&"app".to_owned());
+    Connection::to(site, 0).call(&["ACL", "SETUSER", "app", "on", ">secret", "+get", "~*"]);
+    assert!(has_user(0) && !has_user(1));
+    let address = nodes::address(site, 0);
+    let share = |more: &[&str]| {
+        let program = built::program("pinionctl").expect("the tool is built");
+        let output = std::process::Command::new(program)
+            .args(["share-users", "--address", &address])
+            .args(more)
+            .output();
+        let output = output.expect("it runs");
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let (is_done, why) = share(&[]);
+    assert!(!is_done && why.contains("has other users"), "{why}");
+    assert_eq!(share(&["--force"]), (true, String::new()));
+    assert!((0..NODES).all(has_user));
+}
+
 /// B3: the history of the load is linearizable, no acknowledged write is lost, and new commands wait for
 /// the last node.
 #[test]
@@ -213,6 +234,8 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
         within(ENABLE_SECONDS, || info().contains(&level).then_some(()).ok_or_else(info))
             .expect("the level rises");
     }
+
+    share_users(&new);
 
     drop(running);
     let mut outdated = old.start(0, &[]).expect("the released program runs");

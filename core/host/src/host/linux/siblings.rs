@@ -68,6 +68,14 @@ impl Siblings {
         Ok(Arc::new(Self { clock: Clock::new(), parking, members, clients, open, stop, chores, chore_bell }))
     }
 
+    /// The time, by the clock of the cores.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn now(&self) -> pinion_wal::Mono {
+        let mut clock = self.clock;
+        clock.sample().mono
+    }
+
     /// Asks every core to stop, and wakes them.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Release);

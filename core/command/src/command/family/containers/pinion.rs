@@ -285,6 +285,18 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
         parse: crate::command::reads::token,
         ..EMPTY
     },
+    Spec {
+        name: "pinion|users",
+        arity: -2,
+        flags: "admin noscript loading stale",
+        categories: "@admin @slow @dangerous",
+        group: "server",
+        since: "0.3.0",
+        summary: "Show whether the cluster shares its users, or make it share those of this node",
+        complexity: "Grows with the number of users",
+        parse: |_| Ok(Action::Debug),
+        ..EMPTY
+    },
 ];
 
 fn group(word: &[u8]) -> Result<u32, CommandError<'static>> {

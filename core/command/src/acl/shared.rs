@@ -1,0 +1,162 @@
+//! Converts users and access keys to and from the [accounts](pinion_shard::accounts) that a cluster shares.
+//!
+//! The value of a user is its root rules, and one more line per selector. The value of a key is its secret and the
+//! name of its user. Names and rules may hold any bytes, so each byte is stored as the character with its number.
+
+use std::collections::BTreeMap;
+
+use pinion_gateway::access::AccessKeys;
+use pinion_shard::accounts::{Accounts, Changes, Files, KEY, Scope, Secret, USER};
+
+use super::hash::Hash;
+use super::user::User;
+use super::users::{DEFAULT, Users};
+
+fn text_of(bytes: &[u8]) -> String {
+    bytes.iter().map(|&byte| char::from(byte)).collect()
+}
+
+fn bytes_of(text: &str) -> Vec<u8> {
+    text.chars().map(|character| character as u8).collect()
+}
+
+/// The name of a user's entry.
+#[must_use]
+pub fn entry_name(user: &[u8]) -> String {
+    format!("{USER}{}", text_of(user))
+}
+
+/// The value of a user's entry.
+#[must_use]
+pub fn entry_value(user: &User) -> Secret {
+    Secret(text_of(&user.rules()))
+}
+
+/// The users of `accounts`, which replace those in force.
+///
+/// A user keeps its connections unless it was deleted in between. If the node has had no lease, a login may have
+/// used a revoked password. A user whose credentials have changed then loses its connections too.
+#[must_use]
+pub fn install(users: &Users, accounts: &Accounts, has_lease: bool) -> Users {
+    let known = users.shared_version();
+    let entries = accounts.with_prefix(USER).filter_map(|(name, entry)| {
+        let name = bytes_of(name);
+        let old = users.get(&name);
+        if let Some(old) = old.filter(|_| entry.changed <= known) {
+            return Some((old.clone(), true));
+        }
+        let new = User::from_rules(name, &bytes_of(&entry.value.as_ref()?.0));
+        let continues = old.is_some_and(|old| {
+            let has_same_login = old.has_passwords_of(&new) && old.is_enabled() == new.is_enabled();
+            let was_current = has_lease && known > 0 || pinion_wal::planted::is("stale-login-kept");
+            (known == 0 || entry.created <= known) && (was_current || has_same_login)
+        });
+        Some((new.into(), continues))
+    });
+    users.replaced(accounts.version, entries)
+}
+
+/// Whether a valid ACL file has a line for the default user.
+#[must_use]
+pub fn defines_default_user(text: &[u8]) -> bool {
+    super::file::parse(text).is_ok_and(|lines| lines.iter().any(|(name, _)| name == DEFAULT))
+}
+
+/// The entries of a node's files. `users` is the result of its ACL file and its `requirepass` alone.
+#[must_use]
+pub fn files(users: &Users, scope: Scope, keys: Option<&AccessKeys>) -> Files {
+    let mut values = BTreeMap::new();
+    for user in users.iter() {
+        values.insert(entry_name(user.name()), entry_value(user));
+    }
+    for (id, [secret, user]) in keys.iter().flat_map(|keys| keys.iter()) {
+        values.insert(format!("{KEY}{id}"), Secret(format!("{secret} {user}")));
+    }
+    Files { scope, values }
+}
+
+/// The first accounts of a cluster: the users in force on this node, and the keys of its files.
+#[must_use]
+pub fn first_accounts(users: &Users, files: &Files) -> Changes {
+    let mut changes = Changes::new();
+    for user in users.iter() {
+        changes.insert(entry_name(user.name()), Some(entry_value(user)));
+    }
+    for (name, value) in files.values.iter().filter(|(name, _)| name.starts_with(KEY)) {
+        changes.insert(name.clone(), Some(value.clone()));
+    }
+    changes
+}
+
+/// Nodes have the same digest if they would share the same first accounts.
+#[must_use]
+pub fn digest(changes: &Changes) -> String {
+    Hash::of(&serde_json::to_vec(changes).expect("it is text")).to_string()
+}
+
+/// The secret of a shared access key, and the name of its user.
+#[must_use]
+pub fn find_key(accounts: &Accounts, id: &str) -> Option<[String; 2]> {
+    let (secret, user) = accounts.value(&format!("{KEY}{id}"))?.0.split_once(' ')?;
+    Some([secret, user].map(str::to_owned))
+}
+
+#[cfg(test)]
+mod tests {
+    use pinion_shard::accounts::Edit;
+
+    use super::*;
+
+    fn with(users: &Users, name: &[u8], rules: &[u8]) -> Users {
+        users.with(name, rules.split(|byte| *byte == b',')).expect("they are rules")
+    }
+
+    fn share(accounts: &mut Accounts, changes: Changes) {
+        accounts.apply(Edit { base: accounts.version, ticket: Some(1), changes, ..Edit::default() });
+    }
+
+    #[test]
+    fn users_that_no_file_could_hold_arrive_unchanged() {
+        let mut users = Users::new(Some(b"secret"));
+        for (name, rules) in [
+            (&b""[..], &b"on,nopass,sanitize-payload,+@read,-get,+select|0,~,%R~a),&b"[..]),
+            (b"\xff\xfe", b">a,>b,~\xc3(,(+set ~x) %W~y) allchannels),(+get ~#)"),
+        ] {
+            users = with(&users, name, rules);
+        }
+        let mut accounts = Accounts::default();
+        share(&mut accounts, first_accounts(&users, &Files::default()));
+        let lines = |users: &Users| Vec::from_iter(users.iter().map(User::line));
+        assert_eq!(lines(&install(&Users::default(), &accounts, false)), lines(&users));
+    }
+
+    #[test]
+    fn a_user_keeps_its_connections_unless_it_was_deleted_or_its_login_is_in_doubt() {
+        let change = |rules: &[u8]| {
+            let user = with(&Users::default(), b"app", rules).get(b"app").cloned();
+            Changes::from([(
+                entry_name(b"app"),
+                user.filter(|_| !rules.is_empty()).map(|it| entry_value(&it)),
+            )])
+        };
+        let cases: [(&[&[u8]], bool, bool); 5] = [
+            (&[b"on,>old,+get"], false, true),
+            (&[b"on,>new"], true, true),
+            (&[b"on,>new"], false, false),
+            (&[b"off,>old"], false, false),
+            (&[b"", b"on,>old"], true, false),
+        ];
+        for (edits, has_lease, stays) in cases {
+            let mut accounts = Accounts::default();
+            share(
+                &mut accounts,
+                first_accounts(&with(&Users::default(), b"app", b"on,>old"), &Files::default()),
+            );
+            let before = install(&Users::default(), &accounts, false);
+            edits.iter().for_each(|rules| share(&mut accounts, change(rules)));
+            let after = install(&before, &accounts, has_lease);
+            assert_eq!(after.now(before.get(b"app").expect("it exists")).is_some(), stays, "{edits:?}");
+            assert!(after.now(before.default_user()).is_some());
+        }
+    }
+}

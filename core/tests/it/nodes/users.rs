@@ -1,0 +1,221 @@
+//! Users that the cluster shares, under faults.
+
+use pinion_command::acl::{Users, shared};
+use pinion_host::observe::board::Health;
+use pinion_shard::CATALOG_GROUP;
+use pinion_shard::accounts::{ACCOUNT_LEASE_MS, Import, Scope};
+use pinion_shard::members::Level;
+
+use super::leadership::groups;
+use super::transactions::Scene;
+use super::*;
+
+/// Three nodes with two cores, the user `app` and the key `k`.
+fn scene(seed: u64) -> Scene {
+    let mut scene = Scene::of(start(seed, 2, 4), Default::default());
+    scene.pass(ACCOUNT_LEASE_MS);
+    let replies =
+        scene.ask(0, "PINION USERS SHARE, ACL SETUSER app on >old ~* &* +@all, AUTH app old, SET k v");
+    assert_eq!(replies, "+OK +OK +OK +OK");
+    scene
+}
+
+impl Scene {
+    fn log_in(&mut self, node: usize, password: &str) -> ClusterClient {
+        let client = self.cluster.connect(node, 1);
+        assert_eq!(self.say(client, &format!("AUTH app {password}")), "+OK");
+        client
+    }
+
+    fn say(&mut self, client: ClusterClient, line: &str) -> String {
+        answer(&mut self.cluster, client, line)
+            .map_or("closed".to_owned(), |reply| reply.trim_end().to_owned())
+    }
+
+    fn catalog_leader(&mut self) -> usize {
+        (0..3)
+            .find(|node| groups(&mut self.cluster, *node).leads(CATALOG_GROUP).is_some())
+            .expect("one leads")
+    }
+
+    fn isolate(&mut self, node: usize) {
+        for other in (0..3).filter(|other| *other != node) {
+            self.cluster.cut(node, other, 10 * MILLIS);
+            self.cluster.cut(other, node, 10 * MILLIS);
+        }
+    }
+
+    /// Does what a start or a reload does with this ACL file.
+    fn read_file(&mut self, node: usize, text: &str, import: Import) {
+        let users = Users::default().loaded(text.as_bytes(), None).expect("it is valid");
+        let files = shared::files(&users, Scope { other_users: true, ..Scope::default() }, None);
+        groups(&mut self.cluster, node).register().accounts.set_files(files, Some(import));
+        self.pass(3_000);
+    }
+}
+
+/// O11
+#[test]
+fn a_deleted_user_is_gone_from_every_node() {
+    let mut scene = scene(900);
+    let (clients, begun) = ([0, 1, 2].map(|node| scene.log_in(node, "old")), scene.cluster.now());
+    assert_eq!(scene.ask(1, "ACL DELUSER app nobody"), ":1");
+    assert!(scene.cluster.now() < begun.plus_millis(200), "healthy nodes confirm at once");
+    for (node, client) in clients.into_iter().enumerate() {
+        assert_eq!(scene.say(client, "FLUSHALL"), "closed");
+        assert!(scene.ask(node, "AUTH app old").starts_with("-WRONGPASS"));
+    }
+    assert!(scene.ask(2, "ACL SETUSER app +nonsense").starts_with("-ERR Error in ACL SETUSER modifier"));
+    assert_eq!(scene.ask(2, "CONFIG SET requirepass secret"), "+OK");
+    let client = scene.cluster.connect(0, 0);
+    assert!(scene.say(client, "GET k").starts_with("-NOAUTH"));
+    assert_eq!(scene.ask(0, "AUTH secret, GET k"), "+OK v");
+}
+
+/// O10, O11
+#[test]
+fn an_isolated_node_serves_no_data_after_a_revocation() {
+    for is_leader in [true, false] {
+        let mut scene = scene(901);
+        let victim = (scene.catalog_leader() + usize::from(!is_leader)) % 3;
+        let [reader, publisher, subscriber] = [(); 3].map(|()| scene.log_in(victim, "old"));
+        assert_eq!(scene.say(reader, "PINION READS STALE 60000"), "+OK");
+        assert!(scene.say(reader, "GET k").ends_with('v'));
+        assert!(scene.say(subscriber, "SUBSCRIBE news").ends_with(":1"));
+        scene.isolate(victim);
+        assert_eq!(scene.ask((victim + 1) % 3, "ACL DELUSER app"), ":1");
+        scene.cluster.send(publisher, &words("PUBLISH news x"));
+        let refusal = "-TRYAGAIN this node cannot confirm";
+        assert!(scene.say(reader, "GET k").starts_with(refusal));
+        assert!(scene.cluster.take_received(publisher).is_some_and(|it| it.starts_with(refusal.as_bytes())));
+        assert_eq!(scene.say(subscriber, "PING"), "closed");
+        assert!(scene.ask(victim, "AUTH app old, INFO server").contains("feature_level"));
+        assert_ne!(scene.cluster.node(victim).expect("it runs").health(), Health::Good);
+        let waiting = scene.send(victim, "GET k");
+        scene.cluster.mend();
+        assert_eq!(scene.replies(waiting).as_deref(), Some("v"));
+        assert_eq!(scene.say(reader, "GET k"), "closed");
+    }
+}
+
+/// O11
+#[test]
+fn a_login_with_a_revoked_password_gets_no_data() {
+    let mut scene = scene(902);
+    let earlier = scene.log_in(1, "old");
+    scene.isolate(2);
+    assert_eq!(scene.ask(0, "ACL SETUSER app resetpass >new"), "+OK");
+    let later = scene.log_in(2, "old");
+    scene.cluster.mend();
+    assert_eq!(scene.say(later, "GET k"), "closed");
+    assert!(scene.say(earlier, "GET k").ends_with('v'), "as in Redis, a new password ends no connection");
+}
+
+/// O11
+#[test]
+fn a_deleted_user_cannot_log_in_after_a_power_cut() {
+    let mut scene = scene(903);
+    assert_eq!(scene.ask(0, "ACL SETUSER admin on >secret +@all, ACL DELUSER app"), "+OK :1");
+    (0..3).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
+    for node in 0..3 {
+        scene.cluster.restart(node);
+        scene.pass(100);
+        let replies = scene.ask(node, "AUTH admin secret, AUTH app old");
+        assert!(replies.starts_with("+OK -WRONGPASS"), "{replies}");
+        scene.cluster.crash(node, Pattern::Nothing);
+    }
+}
+
+/// O11
+#[test]
+fn files_change_only_what_an_operator_has_edited() {
+    let mut scene = scene(904);
+    (0..2).for_each(|node| scene.read_file(node, "user app on >old ~* &* +@all", Import::Merge));
+    assert_eq!(scene.ask(2, "ACL DELUSER app"), ":1");
+    scene.cluster.crash(1, Pattern::Nothing);
+    scene.cluster.restart(1);
+    let edited = "user app on >old ~* &* +@all\nuser new on >secret";
+    scene.read_file(1, edited, Import::Merge);
+    assert_eq!(scene.ask(0, "ACL USERS"), "*2 default new");
+    let remarks = groups(&mut scene.cluster, 1).take_remarks();
+    assert!(remarks.iter().any(|line| line.contains("is ignored for: user app.")), "{remarks:?}");
+    scene.read_file(1, edited, Import::Replace);
+    assert_eq!(scene.ask(0, "ACL USERS"), "*3 app default new");
+    let client = scene.log_in(0, "old");
+    scene.read_file(1, "user app on >other ~* &* +@all", Import::Merge);
+    assert_eq!(scene.say(client, "GET k"), "closed");
+}
+
+/// A selector that is added twice shows twice.
+#[test]
+fn concurrent_changes_apply_once_while_the_leader_crashes() {
+    for delay_ms in [0, 1, 2, 4, 8] {
+        let mut scene = scene(905 + delay_ms);
+        let leader = scene.catalog_leader();
+        let change = |number: usize| format!("ACL SETUSER app (~pattern{number})");
+        let clients = [1, 2, 4, 5].map(|number| scene.send((leader + number) % 3, &change(number)));
+        scene.pass(delay_ms);
+        scene.cluster.crash(leader, Pattern::Nothing);
+        clients.into_iter().for_each(|client| assert_eq!(scene.replies(client).as_deref(), Some("+OK")));
+        scene.cluster.restart(leader);
+        let list = scene.ask(leader, "GET k, ACL LIST");
+        assert_eq!(
+            [1, 2, 4, 5].map(|number| list.matches(&format!("~pattern{number}")).count()),
+            [1; 4],
+            "{list}"
+        );
+    }
+}
+
+/// O8
+#[test]
+fn requests_and_subscribers_outlast_the_start_of_sharing_and_a_failover() {
+    let mut scene = Scene::of(start(920, 2, 4), Default::default());
+    scene.pass(ACCOUNT_LEASE_MS);
+    let leader = scene.catalog_leader();
+    let node = (leader + 1) % 3;
+    let subscriber = scene.cluster.connect(node, 1);
+    assert!(scene.say(subscriber, "SUBSCRIBE news").ends_with(":1"));
+    assert_eq!(scene.ask(leader, "PINION USERS SHARE"), "+OK");
+    scene.cluster.crash(leader, Pattern::Nothing);
+    for _ in 0..20 {
+        scene.pass(500);
+        assert_eq!(scene.ask(node, "SET k v"), "+OK");
+    }
+    assert!(scene.say(subscriber, "PING").contains("pong"));
+}
+
+/// M1
+#[test]
+fn sharing_needs_the_level_and_every_member() {
+    let old = NodeOptions { level: Level::OPERATIONS, ..NodeOptions::small(1, 2, 921) };
+    let mut scene = Scene::of(Cluster::start(vec![old; 3]), Default::default());
+    scene.pass(3_000);
+    assert!(scene.ask(0, "PINION USERS SHARE").contains("need feature level 2"));
+    assert_eq!(scene.ask(0, "ACL SETUSER own"), "+OK");
+    assert_eq!(scene.ask(1, "ACL USERS"), "*1 default");
+
+    let mut scene = Scene::of(start(922, 1, 2), Default::default());
+    scene.pass(3_000);
+    scene.isolate(2);
+    assert!(scene.ask(0, "PINION USERS SHARE").contains("not every member has confirmed"));
+    scene.cluster.mend();
+    assert_eq!(scene.ask(0, "ACL SETUSER app"), "+OK");
+    let joiner = scene.cluster.join().expect("there is room");
+    assert!(scene.cluster.run_until(3 * MILLIS, |cluster| cluster.serves() && cluster.is_whole()));
+    assert_eq!(scene.ask(joiner, "ACL USERS, SET k v"), "*2 app default +OK");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn returning_users_are_caught() {
+    for (bug, test) in [
+        ("users-without-lease", "an_isolated_node_serves_no_data_after_a_revocation"),
+        ("earlier-user-leases-forgotten", "an_isolated_node_serves_no_data_after_a_revocation"),
+        ("stale-login-kept", "a_login_with_a_revoked_password_gets_no_data"),
+        ("users-confirmed-unstored", "a_deleted_user_cannot_log_in_after_a_power_cut"),
+        ("outdated-files-imported", "files_change_only_what_an_operator_has_edited"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::users::{test}")]);
+    }
+}

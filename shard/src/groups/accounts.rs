@@ -1,0 +1,289 @@
+//! Core 0 follows the shared [accounts](crate::catalog::accounts), renews the node's lease on them, and imports
+//! its files. As the leader of group 0, it grants the leases. `docs/internals/users.md` explains the protocol.
+
+mod grants;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use grants::Grants;
+use pinion_wal::{LogIndex, Mono};
+
+use super::Groups;
+use crate::catalog::accounts::{ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, EDIT_RETRY_MS, Edit};
+use crate::catalog::to_json;
+use crate::consensus::peer::{Outgoing, Said, Urgency};
+use crate::limits::CLOCK_DRIFT_PERCENT_MAX;
+use crate::members::Level;
+use crate::register::accounts::Import;
+use crate::register::board::{LeaseAnswer, LeaseRequest, Note};
+use crate::{CATALOG_GROUP, NodeId, planted};
+
+/// How long a node relies on a lease. Its clock may be slower than the leader's.
+const HELD_MS: u64 = ACCOUNT_LEASE_MS * (100 - CLOCK_DRIFT_PERCENT_MAX) / (100 + CLOCK_DRIFT_PERCENT_MAX);
+/// The interval between two renewals. The rest of a lease outlasts two elections.
+const RENEWAL_MS: u64 = 500;
+/// A request without a grant is repeated after this time.
+const RETRY_MS: u64 = 100;
+/// The interval between two requests while a client waits for a change.
+const POLL_MS: u64 = 5;
+/// A warning names this many outdated entries.
+const NAMES_SHOWN: usize = 5;
+const NEVER: Mono = Mono(u64::MAX);
+
+/// The state of core 0.
+#[derive(Default)]
+pub(super) struct Keeper {
+    published: Option<Arc<Accounts>>,
+    /// The version by which all threads of the node judge new requests.
+    installed: u64,
+    /// The version that a restart would find.
+    stored: u64,
+    /// The next such version, and the log index that a flush must reach.
+    storing: Option<(u64, LogIndex)>,
+    /// The last request. The next one leaves at once if a version in it has changed.
+    asked: Option<LeaseRequest>,
+    is_granted: bool,
+    next_edit: Mono,
+    grants: Option<Grants>,
+}
+
+impl Groups {
+    /// Sends an edit to the leader of group 0. It may be lost.
+    #[doc(hidden)]
+    pub fn edit_accounts(&mut self, mut edit: Edit) {
+        edit.is_everywhere |= !self.env.peers.has_company();
+        self.env.send_note(Note::Edit(edit));
+    }
+
+    /// Notes that the node judges requests by this version. Wakes the other cores, which then close the
+    /// connections of deleted users.
+    #[doc(hidden)]
+    pub fn note_accounts_installed(&mut self, version: u64) {
+        self.keeper.installed = version;
+        self.end_service_without_lease();
+        self.env.view.to_wake = self.env.layout.cores;
+    }
+
+    pub(super) fn applied_accounts(&self) -> Option<&Arc<Accounts>> {
+        let first = self.members.first().filter(|member| member.group.id == CATALOG_GROUP)?;
+        first.group.machine.apply.state().accounts.as_ref()
+    }
+
+    /// Publishes the accounts that core 0 has found at its start.
+    pub(super) fn open_accounts(&mut self) {
+        if self.applied_accounts().is_some() {
+            self.env.peers.register.accounts.require_lease();
+        }
+        self.publish_accounts();
+        self.end_service_without_lease();
+    }
+
+    fn publish_accounts(&mut self) {
+        let is_new = |applied: &&Arc<Accounts>| {
+            let known = self.keeper.published.as_ref();
+            known.is_none_or(|known| known.version <= applied.version && !Arc::ptr_eq(known, applied))
+        };
+        if let Some(accounts) = self.applied_accounts().filter(is_new).cloned() {
+            let shared = &self.env.peers.register.accounts;
+            if accounts.is_everywhere {
+                shared.require_lease();
+            }
+            shared.publish(accounts.clone());
+            (self.keeper.published, self.keeper.next_edit) = (Some(accounts), Mono(0));
+        }
+    }
+
+    /// While a running cluster begins to share its users, a node serves on until its first lease. It confirms no
+    /// version before that.
+    fn end_service_without_lease(&self) {
+        let register = &self.env.peers.register;
+        let may_be_shared = self.keeper.published.is_some() || register.level() >= Level::ACCOUNTS;
+        if !self.env.peers.has_company() {
+            register.accounts.settle(self.keeper.installed);
+        } else if register.accounts.lease_end() == NEVER
+            && register.accounts.is_lease_required()
+            && may_be_shared
+        {
+            register.accounts.set_lease_end(self.env.now.mono);
+        }
+    }
+
+    /// The node will not use an older version again.
+    fn confirmed_accounts(&self) -> u64 {
+        let is_bound = self.env.peers.register.accounts.lease_end() != NEVER;
+        if is_bound { self.keeper.stored.min(self.keeper.installed) } else { 0 }
+    }
+
+    /// Runs at the end of each turn of core 0.
+    #[inline]
+    pub(super) fn keep_accounts(&mut self) {
+        if self.applied_accounts().is_some()
+            || self.keeper.published.is_some()
+            || self.env.peers.register.accounts.is_expected()
+        {
+            self.follow_accounts();
+        }
+    }
+
+    #[inline(never)]
+    fn follow_accounts(&mut self) {
+        self.publish_accounts();
+        self.store_accounts();
+        let now = self.env.now.mono;
+        if self.next_lease_request().is_some_and(|at| at <= now) {
+            self.request_lease();
+        }
+        self.end_service_without_lease();
+        let shared = &self.env.peers.register.accounts;
+        if shared.has_import() && now < shared.lease_end() && self.keeper.next_edit <= now {
+            self.import_files();
+        }
+    }
+
+    /// Flushes group 0 after a change. The log may not record that the change was committed.
+    fn store_accounts(&mut self) {
+        let Some(version) = self.applied_accounts().map(|accounts| accounts.version) else { return };
+        if version <= self.keeper.stored {
+            return;
+        }
+        let group = &mut self.members[0].group;
+        let (version, index) = *self.keeper.storing.get_or_insert((version, group.machine.applied().index));
+        if group.machine.apply.tree().flushed_index() >= index || planted::is("users-confirmed-unstored") {
+            (self.keeper.stored, self.keeper.storing) = (version, None);
+        } else {
+            self.env.request_seal(group);
+        }
+    }
+
+    fn next_lease_request(&self) -> Option<Mono> {
+        let (Keeper { installed, asked, is_granted, .. }, stored) = (&self.keeper, self.confirmed_accounts());
+        let installed = *installed;
+        if installed == 0 || !self.env.peers.has_company() {
+            return None;
+        }
+        let Some(asked) = asked.filter(|asked| (asked.installed, asked.stored) == (installed, stored)) else {
+            return Some(self.env.now.mono);
+        };
+        let is_awaited = self.env.peers.register.accounts.is_awaited();
+        let pause_ms = match is_granted {
+            true if is_awaited => POLL_MS,
+            true => RENEWAL_MS,
+            false => RETRY_MS,
+        };
+        Some(Mono(asked.sent).plus_millis(pause_ms))
+    }
+
+    /// When core 0 must attend to the accounts.
+    pub(super) fn next_look_at_accounts(&self) -> Option<Mono> {
+        let version = self.keeper.published.as_ref()?.version;
+        let (shared, now) = (&self.env.peers.register.accounts, self.env.now.mono);
+        let is_busy = self.keeper.stored < version || shared.has_import();
+        [self.next_lease_request(), is_busy.then(|| now.plus_millis(POLL_MS))].into_iter().flatten().min()
+    }
+
+    fn request_lease(&mut self) {
+        let (installed, stored) = (self.keeper.installed, self.confirmed_accounts());
+        let (node, life, sent) = (self.env.layout.node.0, self.env.peers.life, self.env.now.mono.0);
+        let request = LeaseRequest { node, life, sent, installed, stored };
+        (self.keeper.asked, self.keeper.is_granted) = (Some(request), false);
+        match NodeId(self.env.board().leader.load(Relaxed)) {
+            NodeId(0) => {}
+            leader if leader == self.env.layout.node => self.grant_lease(request),
+            leader => self.send_urgent_note(leader, &Note::LeaseRequest(request)),
+        }
+    }
+
+    /// A lease must not wait behind log entries.
+    fn send_urgent_note(&mut self, to: NodeId, note: &Note) {
+        let frame = Said::Note(self.env.layout.node, to_json(note).into()).to(to);
+        self.env.peers.outgoing.push(Outgoing { urgency: Urgency::Heartbeat, ..frame });
+    }
+
+    /// Answers a member, if this core leads group 0 under its own lease.
+    pub(super) fn grant_lease(&mut self, request: LeaseRequest) {
+        let (now, node) = (self.env.now.mono, NodeId(request.node));
+        let Some(accounts) = self.applied_accounts().cloned() else { return };
+        let group = &self.members[0].group;
+        let members = &group.configuration.members;
+        if !group.holds_lease(now) || !members.has(node) {
+            return;
+        }
+        let (term, nodes) = (group.node.term(), || members.all().map(|replica| replica.node()));
+        self.keeper.grants.take_if(|grants| grants.term != term);
+        let grants = self.keeper.grants.get_or_insert_with(|| Grants::new(term, nodes(), now));
+        let is_granted = request.installed == accounts.version;
+        grants.note(node, request.stored, is_granted.then_some(accounts.version), now);
+        let is_everywhere = accounts.is_everywhere || nodes().all(|node| grants.has_stored(node));
+        let settled = if is_everywhere { grants.oldest_in_use(now).unwrap_or(accounts.version) } else { 0 };
+        if is_everywhere && !accounts.is_everywhere {
+            self.edit_accounts(Edit { base: accounts.version, is_everywhere, ..Edit::default() });
+        }
+        let answer = LeaseAnswer { life: request.life, sent: request.sent, is_granted, settled };
+        if node == self.env.layout.node {
+            self.take_lease(answer);
+        } else {
+            self.send_urgent_note(node, &Note::LeaseAnswer(answer));
+        }
+    }
+
+    pub(super) fn take_lease(&mut self, answer: LeaseAnswer) {
+        if answer.life != self.env.peers.life {
+            return;
+        }
+        let shared = &self.env.peers.register.accounts;
+        shared.settle(answer.settled);
+        if answer.is_granted {
+            let held_ms = if planted::is("users-without-lease") { 1 << 32 } else { HELD_MS };
+            let (old, new) = (shared.lease_end(), Mono(answer.sent).plus_millis(held_ms));
+            shared.set_lease_end(if old == NEVER { new } else { old.max(new) });
+            self.keeper.is_granted |= self.keeper.asked.is_some_and(|asked| asked.sent == answer.sent);
+        }
+    }
+
+    /// Sends the edit that the files call for. The import ends when they call for none.
+    fn import_files(&mut self) {
+        let register = self.env.peers.register.clone();
+        let Some((accounts, (files, import))) = self.keeper.published.clone().zip(register.accounts.import())
+        else {
+            return;
+        };
+        let node = self.env.layout.node.0;
+        let (changes, outdated) = match import {
+            Import::Merge => accounts.merge(node, &files),
+            Import::Replace => (accounts.differences(&files), Vec::new()),
+        };
+        let edit = Edit {
+            base: accounts.version,
+            ticket: (!changes.is_empty()).then_some(self.env.peers.life),
+            source: Some(node),
+            agrees: outdated.is_empty().then_some(files.scope),
+            changes,
+            is_everywhere: false,
+        };
+        if !accounts.has_room_for(&edit.changes) {
+            self.env.say(format!(
+                "the users and access keys of this node were not imported: the cluster's would exceed {} MiB. Remove some",
+                ACCOUNT_BYTES_MAX >> 20
+            ));
+        } else if accounts.accepts(&edit) {
+            self.keeper.next_edit = self.env.now.mono.plus_millis(EDIT_RETRY_MS);
+            return self.edit_accounts(edit);
+        } else if !outdated.is_empty() {
+            self.env.say(describe_outdated(&outdated));
+        }
+        register.accounts.end_import(&files);
+    }
+}
+
+fn describe_outdated(names: &[String]) -> String {
+    let shown = Vec::from_iter(
+        names.iter().take(NAMES_SHOWN).map(|name| format!("{name:.80}").escape_debug().to_string()),
+    );
+    let more = if names.len() > NAMES_SHOWN { " and others" } else { "" };
+    format!(
+        "this node's requirepass, aclfile or access-keys-file may be outdated, and is ignored for: {}{more}. The \
+         cluster's users are in force. Update the files, for example with ACL SAVE, or put them in force with ACL LOAD",
+        shown.join(", ")
+    )
+}

@@ -1,0 +1,55 @@
+//! The leases on accounts that may be in force, as the leader of group 0 knows them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use pinion_wal::{Mono, Term};
+
+use crate::catalog::accounts::ACCOUNT_LEASE_MS;
+use crate::{NodeId, planted};
+
+#[derive(Default)]
+struct Holder {
+    /// The version that the node has installed and stored. It will not use an older one again.
+    stored: u64,
+    /// Versions and the ends of the leases on them, oldest first.
+    leases: VecDeque<(u64, Mono)>,
+}
+
+pub(super) struct Grants {
+    pub term: Term,
+    holders: BTreeMap<NodeId, Holder>,
+}
+
+impl Grants {
+    /// Every member may hold a lease from an earlier leader, on any version.
+    pub fn new(term: Term, members: impl Iterator<Item = NodeId>, now: Mono) -> Self {
+        let mut holders = BTreeMap::<NodeId, Holder>::new();
+        for node in members.filter(|_| !planted::is("earlier-user-leases-forgotten")) {
+            holders.entry(node).or_default().leases.push_back((0, now.plus_millis(ACCOUNT_LEASE_MS)));
+        }
+        Self { term, holders }
+    }
+
+    /// Notes a request, and the version of the lease that it gets.
+    pub fn note(&mut self, node: NodeId, stored: u64, granted: Option<u64>, now: Mono) {
+        let holder = self.holders.entry(node).or_default();
+        holder.stored = holder.stored.max(stored);
+        if let Some(version) = granted {
+            holder.leases.pop_back_if(|(last, _)| *last == version);
+            holder.leases.push_back((version, now.plus_millis(ACCOUNT_LEASE_MS)));
+        }
+    }
+
+    pub fn has_stored(&self, node: NodeId) -> bool {
+        self.holders.get(&node).is_some_and(|holder| holder.stored > 0)
+    }
+
+    /// The oldest version with which some node may still serve.
+    pub fn oldest_in_use(&mut self, now: Mono) -> Option<u64> {
+        let oldest = self.holders.values_mut().filter_map(|Holder { stored, leases }| {
+            leases.retain(|&(version, end)| version >= *stored && now < end);
+            leases.front().map(|&(version, _)| version)
+        });
+        oldest.min()
+    }
+}

@@ -1,0 +1,159 @@
+//! What the threads of a node share about the [accounts](crate::catalog::accounts) of their cluster.
+//!
+//! Core 0 writes the accounts and the lease. Read the lease first: it covers what was written before it.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use pinion_wal::Mono;
+
+use crate::catalog::accounts::{Accounts, Files};
+
+/// How the files of a node change the accounts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Import {
+    /// Only where an operator has [edited](Accounts::merge) them.
+    Merge,
+    /// Wherever they differ.
+    Replace,
+}
+
+#[derive(Debug, Default)]
+struct Contents {
+    accounts: Option<Arc<Accounts>>,
+    files: Arc<Files>,
+    import: Option<Import>,
+}
+
+/// The accounts that a node has applied, its lease on them, and its own files.
+#[derive(Debug)]
+pub struct SharedAccounts {
+    contents: Mutex<Contents>,
+    version: AtomicU64,
+    has_import: AtomicBool,
+    is_expected: AtomicBool,
+    is_lease_required: AtomicBool,
+    lease_end: AtomicU64,
+    settled: AtomicU64,
+    /// The newest version for whose settlement a client waits.
+    awaited: AtomicU64,
+}
+
+impl Default for SharedAccounts {
+    fn default() -> Self {
+        Self {
+            contents: Mutex::default(),
+            version: AtomicU64::new(0),
+            has_import: AtomicBool::new(false),
+            is_expected: AtomicBool::new(false),
+            is_lease_required: AtomicBool::new(false),
+            lease_end: AtomicU64::new(u64::MAX),
+            settled: AtomicU64::new(0),
+            awaited: AtomicU64::new(0),
+        }
+    }
+}
+
+impl SharedAccounts {
+    fn lock(&self) -> MutexGuard<'_, Contents> {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `None` while each node has its own users.
+    pub fn get(&self) -> Option<Arc<Accounts>> {
+        self.lock().accounts.clone()
+    }
+
+    /// Their version, or 0.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn publish(&self, accounts: Arc<Accounts>) {
+        let version = accounts.version;
+        self.lock().accounts = Some(accounts);
+        self.version.store(version, Ordering::Release);
+    }
+
+    /// Notes that the cluster is new, or has had accounts. If there are none, core 0 proposes the first.
+    pub fn expect(&self, is_expected: bool) {
+        self.is_expected.store(is_expected, Ordering::Release);
+    }
+
+    #[inline]
+    pub fn is_expected(&self) -> bool {
+        self.is_expected.load(Ordering::Acquire)
+    }
+
+    /// Whether changes of users must go through the cluster.
+    pub fn are_shared(&self) -> bool {
+        self.version() > 0 || self.is_expected()
+    }
+
+    /// Notes that the leader may rely on this node to serve only under a lease.
+    pub fn require_lease(&self) {
+        self.is_lease_required.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_lease_required(&self) -> bool {
+        self.is_lease_required.load(Ordering::Acquire)
+    }
+
+    /// Until then the node may serve data. It is the far end of time if the node needs no lease.
+    #[inline]
+    pub fn lease_end(&self) -> Mono {
+        Mono(self.lease_end.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn set_lease_end(&self, end: Mono) {
+        self.lease_end.store(end.0, Ordering::Release);
+    }
+
+    /// Whether no member serves data with a version below this one. If some may, core 0 keeps asking.
+    pub fn is_settled(&self, version: u64) -> bool {
+        self.awaited.fetch_max(version, Ordering::AcqRel);
+        self.settled.load(Ordering::Acquire) >= version
+    }
+
+    pub(crate) fn settle(&self, version: u64) {
+        self.settled.fetch_max(version, Ordering::AcqRel);
+    }
+
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.awaited.load(Ordering::Acquire) > self.settled.load(Ordering::Acquire)
+    }
+
+    /// The files as the node last read them.
+    pub fn files(&self) -> Arc<Files> {
+        self.lock().files.clone()
+    }
+
+    /// Core 0 imports them as soon as it has current accounts.
+    pub fn set_files(&self, files: Files, import: Option<Import>) {
+        let mut contents = self.lock();
+        // A reload must not cancel a replacement that still waits.
+        let import = contents.import.filter(|waiting| *waiting == Import::Replace).or(import);
+        (contents.files, contents.import) = (Arc::new(files), import);
+        self.has_import.store(import.is_some(), Ordering::Release);
+    }
+
+    #[inline]
+    pub fn has_import(&self) -> bool {
+        self.has_import.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn import(&self) -> Option<(Arc<Files>, Import)> {
+        let contents = self.lock();
+        contents.import.map(|import| (contents.files.clone(), import))
+    }
+
+    /// Ends the import, unless newer files have replaced these.
+    pub(crate) fn end_import(&self, files: &Arc<Files>) {
+        let mut contents = self.lock();
+        if Arc::ptr_eq(&contents.files, files) {
+            contents.import = None;
+            self.has_import.store(false, Ordering::Release);
+        }
+    }
+}
