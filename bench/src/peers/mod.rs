@@ -9,6 +9,7 @@
     reason = "a measurement has its own clock, files, processes and sockets"
 )]
 
+mod cores;
 mod programs;
 mod rows;
 mod scoreboard;
@@ -22,6 +23,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use crate::cpus::Cpus;
 use crate::text::say;
 use crate::{compare, machine};
 use programs::{Peer, Programs};
@@ -54,6 +56,9 @@ pub struct Options {
     /// Run Pinion as a cluster of three nodes. A peer remains a single server
     #[arg(long, conflicts_with = "defaults")]
     three_nodes: bool,
+    /// CPUs of the server in the suite `cores`, in the order in which it gets them. The default is the first half
+    #[arg(long)]
+    server_cpus: Option<Cpus>,
     /// Compare with this other Pinion server instead of the peers
     #[arg(long, value_name = "PINION", value_parser = |path: &str| std::fs::canonicalize(path))]
     against: Option<PathBuf>,
@@ -112,6 +117,12 @@ impl Options {
 /// When a flag is invalid, a peer cannot be installed or the machine is not idle. A row that fails
 /// is reported after the other rows have run.
 pub fn run(options: &Options) -> Result<(), String> {
+    if options.rows.iter().any(|name| name == cores::NAME) {
+        return measure_cores(options);
+    }
+    if options.server_cpus.is_some() {
+        return Err(format!("only the suite {} supports --server-cpus", cores::NAME));
+    }
     let rows = rows::select(&options.rows)?;
     rows.iter().try_for_each(|row| options.check(row.suite))?;
     let peers = rows.iter().flat_map(|row| options.peers(row.suite));
@@ -146,6 +157,19 @@ pub fn run(options: &Options) -> Result<(), String> {
         failures.extend(summarize(outcomes, &options.svg).err());
     }
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+}
+
+fn measure_cores(options: &Options) -> Result<(), String> {
+    if options.rows.len() > 1 || options.defaults || options.three_nodes || options.against.is_some() {
+        let name = cores::NAME;
+        return Err(format!(
+            "the suite {name} does not support --defaults, --three-nodes, --against or other rows"
+        ));
+    }
+    options.check(Suite::Headline)?;
+    let programs = Programs::install(&options.pinion, &options.install_dir, std::iter::empty())?;
+    compare::introduce(options.busy).map_err(|e| e.to_string())?;
+    write_chart(&options.svg, &cores::run(options, &programs.pinion)?)
 }
 
 /// Runs a row on the sides in turn. Returns one outcome per figure.
@@ -185,9 +209,13 @@ fn summarize(mut outcomes: Vec<Outcome>, svg: &Path) -> Result<(), String> {
     outcomes.retain(|outcome| !has_headline || outcome.suite == Suite::Headline);
     let chart =
         if has_headline || scores.is_empty() { table::chart(&outcomes) } else { summary::chart(&scores) };
+    write_chart(svg, &chart?)
+}
+
+fn write_chart(svg: &Path, chart: &str) -> Result<(), String> {
     let failed = |e| format!("cannot write {}: {e}", svg.display());
     svg.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
-    std::fs::write(svg, chart?).map_err(failed)?;
+    std::fs::write(svg, chart).map_err(failed)?;
     say(format_args!("\nchart: {}", svg.display()));
     Ok(())
 }

@@ -295,7 +295,8 @@ pub fn help() -> String {
             let _ = write!(text, "\n  {:<25}{}", std::mem::take(&mut suite), ids.join(" "));
         }
     }
-    text + "\n\n`scoreboard` selects its four families. Name one of their rows like scoreboard/scripts/queue."
+    text + "\n\n`scoreboard` selects its four families. Name one of their rows like scoreboard/scripts/queue.\n\
+        `cores` measures one node with 1, 2, 4 and more cores. It runs only if it is named, and alone."
 }
 
 #[cfg(test)]

@@ -255,7 +255,7 @@ fn start_cluster(name: &str, line: impl Fn(usize, &[String]) -> String) -> Resul
 }
 
 /// A path as one word of a shell command.
-fn quoted(path: &Path) -> String {
+pub fn quoted(path: &Path) -> String {
     format!("'{}'", path.display().to_string().replace('\'', "'\\''"))
 }
 
