@@ -47,9 +47,25 @@ impl Grants {
     /// The oldest version with which some node may still serve.
     pub fn oldest_in_use(&mut self, now: Mono) -> Option<u64> {
         let oldest = self.holders.values_mut().filter_map(|Holder { stored, leases }| {
-            leases.retain(|&(version, end)| version >= *stored && now < end);
-            leases.front().map(|&(version, _)| version)
+            leases.retain(|&(_, end)| now < end);
+            leases.front().map(|&(version, _)| version.max(*stored))
         });
         oldest.min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// O11: the node is behind, so this leader grants it nothing.
+    #[test]
+    fn a_lease_of_an_earlier_leader_covers_the_version_that_its_node_reports() {
+        let mut grants = Grants::new(Term(2), [NodeId(1)].into_iter(), Mono(0));
+        grants.note(NodeId(1), 7, None, Mono(1));
+        assert_eq!(grants.oldest_in_use(Mono(2)), Some(7));
+        grants.note(NodeId(1), 8, None, Mono(3));
+        assert_eq!(grants.oldest_in_use(Mono(4)), Some(8));
+        assert_eq!(grants.oldest_in_use(Mono(0).plus_millis(ACCOUNT_LEASE_MS)), None);
     }
 }
