@@ -38,6 +38,8 @@ pub(crate) const COMPACTION_SHARES_OF_ONE: usize = 8;
 
 /// Bytes of large values that compactions of a core hold at a time. One alone may be larger.
 const MOVING_BYTES_MAX: usize = 4 << 20;
+/// The same for the longest rows of the memtables that a core flushes at a time.
+const FLUSHING_BYTES_MAX: usize = 16 << 20;
 
 /// The trees of a core, their disk, cache and budgets. Clones share it; it stays on its thread.
 #[derive(Clone)]
@@ -66,6 +68,8 @@ pub(crate) struct EngineShared {
     pub compacting_bytes: StdCell<u64>,
     /// Lets in who writes such a value.
     pub moving: Throttle,
+    /// Limits the flushes of long rows.
+    pub flushing: Throttle,
     pub tokens: Tokens,
     member: RefCell<Rc<Member>>,
     pub timer: Timer,
@@ -112,6 +116,7 @@ impl Engine {
             backlogs: Backlogs::default(),
             compacting_bytes: StdCell::new(0),
             moving: Throttle::new(MOVING_BYTES_MAX),
+            flushing: Throttle::new(FLUSHING_BYTES_MAX),
             member: RefCell::new(Rc::new(Member::new(Crew::new(1), 0))),
             timer: Timer::default(),
             scrubber,

@@ -62,6 +62,7 @@ struct Inner {
     /// What the overwritten versions would take. It counts as used until the memtable is sealed, so that a restart has
     /// no more to replay than without overwriting.
     overwritten_bytes: usize,
+    longest_cell_bytes: usize,
 }
 
 impl Memtable {
@@ -76,6 +77,7 @@ impl Memtable {
             last: Ref::NONE,
             frozen: Ref::NONE,
             overwritten_bytes: 0,
+            longest_cell_bytes: 0,
         };
         Self { inner: RefCell::new(inner), budgeted: budgeted.clone(), share: StdCell::new(0) }
     }
@@ -91,6 +93,7 @@ impl Memtable {
     /// Like [`Memtable::put`]. If it `may_overwrite`, the version replaces the previous one unless that is frozen.
     pub fn write(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>, may_overwrite: bool) {
         let inner = &mut *self.inner.borrow_mut();
+        inner.longest_cell_bytes = inner.longest_cell_bytes.max(cell.bytes().len());
         if let Some((place, newest, entry)) = inner.find(key, hash) {
             assert!(entry.at() <= at, "a version at {at} after one at {}", entry.at());
             let (anchor, may_overwrite) = (entry.anchor(newest), may_overwrite && newest > inner.frozen);
@@ -115,6 +118,10 @@ impl Memtable {
             (inner.rows, inner.stamp) = (inner.rows + 1, inner.stamp + 1);
         }
         self.count(inner.bytes());
+    }
+
+    pub fn longest_cell_bytes(&self) -> usize {
+        self.inner.borrow().longest_cell_bytes
     }
 
     fn count(&self, bytes: usize) {

@@ -120,6 +120,11 @@ impl TreeShared {
         memtable: &Rc<Memtable>,
         excised: Option<&Excision>,
     ) -> Result<Written, DiskError> {
+        // A flush holds several copies of a long row, outside the budget.
+        let _place = match memtable.longest_cell_bytes() {
+            ..=COPIED_BYTES => None,
+            bytes => Some(self.engine.flushing.enter(bytes).await),
+        };
         let cuts = Cuts::new(self.engine.options.table_bytes, self.version.borrow().ends_below(0));
         let author = Author { engine: &self.engine, progress: &self.progress, is_flush: true };
         let mut output = Output::new(author, false, cuts, self.guards.borrow().iter().cloned().collect());

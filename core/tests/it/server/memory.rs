@@ -281,6 +281,8 @@ fn commands_on_a_large_collection_stay_within_the_bound() {
     for (line, reply) in [
         (format!("ZUNIONSTORE {a} 1 {{t}}"), "100000"),
         (format!("RENAME {a} {b}"), "OK"),
+        (format!("COPY {b} {a}"), "1"),
+        (format!("ZRANGESTORE {a} {b} 1 -1"), "99999"),
         (format!("ZREMRANGEBYSCORE {b} 0 59"), "60000"),
     ] {
         assert_eq!(ask(&line), reply);
@@ -308,6 +310,30 @@ fn the_longest_string_is_read_within_the_bound() {
     client.read_exact(&mut end).unwrap();
     assert_eq!(&end, b"x\r\n");
     check_peak_of(&server, GROUPS_MEMORY_MIB, "GET");
+}
+
+/// O1: each flush copies its longest row. Then the elements are read from the disk at the same time.
+#[test]
+fn long_values_in_many_groups_stay_within_the_bound() {
+    let scratch = Scratch::new("memory-flushes");
+    let Some(cpus) = super::cpus(1) else { return };
+    let memory = format!("{GROUPS_MEMORY_MIB}MiB");
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &memory, "--groups", "32"]);
+    let in_group = |group: u16| {
+        let mut names = (0..).map(|number: u32| number.to_string());
+        names.find(|name| pinion_shard::Key::new(name.as_bytes()).slot().0 / 512 == group).unwrap()
+    };
+    let (keys, mut rng) = (Vec::from_iter((0..32).map(in_group)), fastrand::Rng::with_seed(1));
+    let value = String::from_iter(std::iter::repeat_with(|| rng.alphanumeric()).take(1 << 20)).repeat(15);
+    let mut writer = server.connect();
+    let mut write = |words: &[&str]| while writer.ask(words).starts_with("TRYAGAIN") {};
+    keys.iter().for_each(|key| write(&["HSET", &format!("{{{key}}}"), "f", &value[..7 << 20]]));
+    keys.iter().for_each(|key| write(&["SET", key, &value]));
+    check_peak_of(&server, GROUPS_MEMORY_MIB, "SET");
+    let mut readers = Vec::from_iter(keys.iter().map(|_| server.connect()));
+    readers.iter_mut().zip(&keys).for_each(|(it, key)| it.send(&["HSTRLEN", &format!("{{{key}}}"), "f"]));
+    readers.iter_mut().for_each(|it| assert_eq!(it.receive(), Some((7 << 20).to_string())));
+    check_peak_of(&server, GROUPS_MEMORY_MIB, "HSTRLEN");
 }
 
 /// O1: the requests arrive in one turn, and each read copies the element before it knows the size of its reply.
@@ -361,4 +387,11 @@ fn suspended_replies_hold_no_long_element() {
         });
         check_peak_of(&server, GROUPS_MEMORY_MIB, request);
     }
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn an_element_in_a_suspended_reply_is_caught() {
+    let test = "server::memory::suspended_replies_hold_no_long_element";
+    pinion_core::planted::assert_caught("reply-suspended-within-element", &[test]);
 }

@@ -102,14 +102,15 @@ impl Tx {
         if self.is_new(elements) && self.overlay.get(&row, Tree::hash(&row)).is_none() {
             return self.pace().await.map(|()| None);
         }
+        let before = self.reserved_bytes();
         let stored = match self.source {
             Source::Memory(_) => self.version_in_memory(&row, usize::MAX)?,
             _ => self.version(&row, usize::MAX).await?,
         };
         let Some(OwnedCell::Inline(cell)) = stored.map(|stored| stored.cell) else { return Ok(None) };
         if self.count_element(cell.len()) {
-            // Any number of reads may pause here, each with its copy of the cell.
-            if !self.context.is_logged && cell.len() > REPLY_CHUNK_BYTES {
+            // Any number of reads may pause here, each with its copy of the cell. One from the disk is counted already.
+            if !self.context.is_logged && cell.len() > REPLY_CHUNK_BYTES && self.reserved_bytes() <= before {
                 self.reserve(cell.len())?;
             }
             self.pace_bytes(cell.len()).await?;

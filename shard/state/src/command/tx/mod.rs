@@ -466,6 +466,10 @@ impl Tx {
         self.reserve(self.reply.len() - before)
     }
 
+    fn reserved_bytes(&self) -> usize {
+        self.reservation.as_ref().map_or(0, |reservation| reservation.bytes)
+    }
+
     /// Accounts for memory that the program holds.
     #[inline]
     pub fn reserve(&mut self, bytes: usize) -> Done {

@@ -35,7 +35,7 @@ impl Pool {
 /// One transaction's share of a [`Pool`]. Dropping it releases the bytes.
 pub(crate) struct Reservation {
     pool: Rc<Pool>,
-    bytes: usize,
+    pub(super) bytes: usize,
     limit_bytes: usize,
 }
 
