@@ -218,10 +218,12 @@ power_cut() {
   echo "acknowledge-before-sync was caught: ${output%%;*}"
 }
 
-# full_disk SEED ROUNDS: fills the file system under a server, then frees space again.
+# full_disk SEED ROUNDS: fills the file system under a server, then frees space again. Then lets a
+# server fill its disk by itself, and delete keys.
 full_disk() {
   if ((EUID != 0)) || [[ ! -c /dev/loop-control ]]; then not_run "needs root and loop devices"; fi
   "$bin/pinionctl" full-disk --seed "$1" --rounds "$2" --server "$bin/pinion"
+  cargo_test --test it disk_reserve:: -- --ignored
 }
 
 # chaos SEED SECONDS [FLAG...]: a cluster under load and faults. Network and disk faults need root,

@@ -128,6 +128,7 @@ pub struct Groups {
     /// In the order in which they halted.
     halted: Vec<GroupId>,
     rewrite_pace: space::RewritePace,
+    next_space_compaction: Mono,
     snapshots_taken: u64,
 }
 

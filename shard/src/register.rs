@@ -5,7 +5,7 @@ pub(crate) mod board;
 pub(crate) mod starts;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use board::Board;
@@ -21,6 +21,7 @@ pub struct Register {
     version: AtomicU64,
     members: Mutex<Arc<Members>>,
     level: AtomicU16,
+    is_short_of_space: AtomicBool,
     /// How often each core of another node was heard.
     pulses: Mutex<BTreeMap<Pulse, u64>>,
     /// By core: the version of the last list whose new members have copies of all that only this node had.
@@ -39,6 +40,7 @@ impl Register {
         Self {
             version: AtomicU64::new(members.version),
             level: AtomicU16::new(members.level.0),
+            is_short_of_space: AtomicBool::new(false),
             members: Mutex::new(Arc::new(members)),
             pulses: Mutex::default(),
             copied: Mutex::default(),
@@ -67,6 +69,21 @@ impl Register {
     #[must_use]
     pub fn level(&self) -> Level {
         Level(self.level.load(Ordering::Acquire))
+    }
+
+    /// Whether the free space of the node's disk is reserved for deletions.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_short_of_space(&self) -> bool {
+        self.is_short_of_space.load(Ordering::Relaxed)
+    }
+
+    #[doc(hidden)]
+    pub fn set_short_of_space(&self, is_short: bool) {
+        if is_short != self.is_short_of_space() {
+            self.is_short_of_space.store(is_short, Ordering::Relaxed);
+        }
     }
 
     /// A core of another member is alive. What was heard of an earlier start of it is forgotten.

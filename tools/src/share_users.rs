@@ -41,8 +41,8 @@ pub fn run(Options { force, contact }: &Options) -> Result<String, String> {
 /// Whether a node's users are shared, and their digest.
 fn ask(contact: &Contact, address: &str) -> Result<(bool, Value), String> {
     let reply = contact.login.connect(address)?.call(&[b"PINION", b"USERS"]);
-    match reply.map_err(|error| format!("{address}: {error}"))? {
-        Value::Array(Some(fields)) if let [_, Value::Integer(version), _, digest] = &fields[..] => {
+    match &reply.map_err(|error| format!("{address}: {error}"))? {
+        Value::Array(fields) if let [_, Value::Int(version), _, digest] = &fields[..] => {
             Ok((*version > 0, digest.clone()))
         }
         other => {

@@ -16,6 +16,7 @@ mod cgroup;
 mod code;
 mod console;
 mod directory;
+mod disk_reserve;
 mod doors;
 mod error;
 mod founding;

@@ -12,7 +12,11 @@ use pinion_host::observe::logging::NODE;
 use rustls::pki_types::UnixTime;
 use tracing::warn;
 
+use super::disk_reserve::DiskReserve;
+
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while the disk is nearly full.
+const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 const DAY_SECONDS: u64 = 86_400;
 /// The warnings begin this many days before a certificate expires.
 const WARNING_DAYS: u64 = 30;
@@ -34,15 +38,13 @@ fn certificates(live: &Live) -> Vec<(&'static str, u64)> {
     all.into_iter().filter_map(|(setting, identity)| Some((setting, identity?.expiry()?))).collect()
 }
 
-/// Starts the thread, unless there is nothing to watch.
+/// Starts the thread.
 pub(crate) fn start(
     data_dir: PathBuf,
     live: Published<Live>,
     board: Option<Arc<Board>>,
+    reserve: DiskReserve,
 ) -> std::io::Result<()> {
-    if board.is_none() && certificates(&live.newest()).is_empty() {
-        return Ok(());
-    }
     let mut logged = Vec::new();
     let run = move || loop {
         let (certificates, now) = (certificates(&live.newest()), UnixTime::now().as_secs());
@@ -51,12 +53,12 @@ pub(crate) fn start(
             warn!(target: NODE, "{line}");
         }
         logged = warnings;
-        if let Some(board) = &board {
-            board.conditions().certificates = certificates;
-            let space = rustix::fs::statvfs(&data_dir).ok();
-            board.conditions().space = space.map(|it| (it.f_bavail * it.f_frsize, it.f_blocks * it.f_frsize));
-        }
-        std::thread::sleep(INTERVAL);
+        board.iter().for_each(|board| board.conditions().certificates.clone_from(&certificates));
+        let space = rustix::fs::statvfs(&data_dir).ok();
+        let space = space.map(|it| (it.f_bavail * it.f_frsize, it.f_blocks * it.f_frsize));
+        board.iter().for_each(|board| board.conditions().space = space);
+        let is_near = space.is_some_and(|(free_bytes, size_bytes)| reserve.follow(free_bytes, size_bytes));
+        std::thread::sleep(if is_near { SHORT_INTERVAL } else { INTERVAL });
     };
     std::thread::Builder::new().name("monitor".to_owned()).spawn::<_, ()>(run).map(drop)
 }

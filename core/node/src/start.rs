@@ -37,6 +37,7 @@ use tracing::{debug, error, info, warn};
 
 use super::address_book::AddressBook;
 use super::calls::Caller;
+use super::disk_reserve::DiskReserve;
 use super::doors::Entrance;
 use super::limits::fit_clients;
 use super::shared_users::{self, SharedUsers};
@@ -195,6 +196,8 @@ fn serve(
     let (layout, cores) = (node.layout.clone(), config.cpus.len());
     let (vitals, live) = (node.settings.vitals.clone(), node.settings.live.clone());
     let users = node.settings.users.clone();
+    let memory = node.settings.usage.share();
+    let reserve = DiskReserve { bytes: config.disk_reserve_bytes(), memory, register: register.clone() };
     let plan = Plan {
         cpus: config.cpus.clone(),
         doors,
@@ -216,7 +219,7 @@ fn serve(
         }
         started => started.map_err(|error| NodeError::Start(error.to_string()))?,
     };
-    super::monitor::start(directory.path().to_owned(), live.clone(), board.clone())
+    super::monitor::start(directory.path().to_owned(), live.clone(), board.clone(), reserve)
         .map_err(|cause| NodeError::System { what: "cannot start the monitoring thread", cause })?;
     if let (Some(admin), Some(board)) = (admin, board) {
         let address = admin.address();

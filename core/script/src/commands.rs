@@ -33,9 +33,9 @@ pub struct Commands<'a> {
     /// SELECT changes it until the script ends.
     pub database: u8,
     pub is_read_only: bool,
-    /// Whether commands that may need memory are refused. The first write ends that, so that a
+    /// Set while commands that add data are refused. The first write ends that, so that a
     /// script does not stop halfway.
-    pub lacks_memory: bool,
+    pub growth_refusal: Option<CommandError<'static>>,
     pub random: fastrand::Rng,
     /// The name, the channel and the text of each PUBLISH, as parts.
     pub messages: Vec<u8>,
@@ -141,10 +141,10 @@ impl Commands<'_> {
         {
             return Err(CommandError::Text("ERR Write commands are not allowed from read-only scripts."));
         }
-        if self.lacks_memory && spec.has_flag("denyoom") {
-            return Err(CommandError::OutOfMemory);
+        if let Some(refusal) = self.growth_refusal.filter(|_| spec.has_flag("denyoom")) {
+            return Err(refusal);
         }
-        self.lacks_memory = self.lacks_memory && !spec.has_flag("write");
+        self.growth_refusal.take_if(|_| spec.has_flag("write"));
         // Redis also denies patterns to a user who may not read all keys.
         if let (Some(CommandError::Unsupported(denial)), "sort" | "sort_ro") = (error, spec.name) {
             return Err(CommandError::Text(denial));
@@ -159,7 +159,7 @@ impl Commands<'_> {
         });
         let resolved = resolve(request, &self.caller.identity);
         if self.is_read_only
-            || self.lacks_memory
+            || self.growth_refusal.is_some()
             || !resolved.as_ref().is_ok_and(|(command, _)| IS_ALLOWED[command.index()])
         {
             self.check(request, resolved.as_ref().err())?;

@@ -187,7 +187,7 @@ impl ScriptJob {
                 caller: &self.caller,
                 database,
                 is_read_only: false,
-                lacks_memory: self.caller.is_out_of_memory,
+                growth_refusal: self.caller.growth_refusal,
                 random: fastrand::Rng::with_seed(self.caller.seed.wrapping_add(number)),
                 messages: Vec::new(),
                 message_count: 0,
@@ -362,11 +362,14 @@ impl Runner<'_> {
         if is_read_only && !flags.forbids_writes() {
             return Err(failure(&[b"Can not execute a script with write flag using *_ro command."]));
         }
-        if std::mem::take(&mut self.commands.lacks_memory)
+        if let Some(refusal) = self.commands.growth_refusal.take()
             && !flags.allows_full_memory()
             && !flags.forbids_writes()
         {
-            return Err("OOM command not allowed when used memory > 'maxmemory'.".into());
+            return Err(match refusal {
+                pinion_command::command::CommandError::Text(text) => text.into(),
+                _ => "OOM command not allowed when used memory > 'maxmemory'.".into(),
+            });
         }
         Ok(())
     }

@@ -67,8 +67,8 @@ pub struct Caller {
     pub protocol: Protocol,
     /// Its selected database, and the number of databases.
     pub databases: Databases,
-    /// Whether the server holds more than `maxmemory`.
-    pub is_out_of_memory: bool,
+    /// The error for commands that add data, if the server is short of memory or disk space.
+    pub growth_refusal: Option<pinion_command::command::CommandError<'static>>,
     /// Seeds random choices, so that every run of the job makes the same ones.
     pub seed: u64,
 }

@@ -102,6 +102,8 @@ impl<O: Owner> Context<'_, O> {
             configure_groups(self.owner, self.live, self.settings);
         }
         self.account.check_maxmemory(self.live.maxmemory, self.settings.buffer_bytes);
+        self.account.out_of_space =
+            self.owner.register().is_some_and(|register| register.is_short_of_space());
         self.connections.follow_timeout(&self.live.clients);
     }
 

@@ -153,11 +153,10 @@ impl Groups {
                     requests += usize::from(next.request(&request, &reason, &members, time_ms).is_ok());
                 }
                 Note::Progress(progress) => next.advance(progress, time_ms),
+                // Only one edit can make the next version.
+                Note::Edit(edit) if edit.ticket.is_some() && edits.iter().any(|it| it.ticket.is_some()) => {}
                 Note::Edit(edit) if members.level >= Level::ACCOUNTS && accounts.accepts(&edit) => {
-                    // Only one edit can make the next version.
-                    if edit.ticket.is_none() || edits.iter().all(|other| other.ticket.is_none()) {
-                        edits.push(edit);
-                    }
+                    edits.push(edit)
                 }
                 _ => {}
             }

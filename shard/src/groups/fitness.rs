@@ -107,7 +107,9 @@ impl Groups {
     #[doc(hidden)]
     #[must_use]
     pub fn lacks_space(&self) -> bool {
-        self.env.now.mono < self.fitness.full_until || self.shows_full_disk(0..self.members.len())
+        self.env.peers.register.is_short_of_space()
+            || self.env.now.mono < self.fitness.full_until
+            || self.shows_full_disk(0..self.members.len())
     }
 
     fn shows_full_disk(&self, mut members: impl Iterator<Item = usize>) -> bool {

@@ -213,6 +213,7 @@ impl Groups {
             checkpoints: CheckpointRemoval::default(),
             laggards: Laggards::default(),
             oracle,
+            next_space_compaction: pinion_wal::Mono(0),
             keeper: super::accounts::Keeper::default(),
             questions: super::replica_reads::Questions::new(seed),
             lifecycle: Lifecycle::default(),

@@ -12,6 +12,9 @@ const SMALL_BYTES: u64 = 256 << 10;
 /// Copies for the sake of such memtables take about this part of the log at most.
 const REWRITTEN_PART: u64 = 8;
 
+/// A core that is short of space compacts all its trees this often, whether or not keys were deleted.
+const SPACE_COMPACTION_MS: u64 = 3_600_000;
+
 /// Paces the copying of entries that no flush can remove from the oldest segment.
 ///
 /// The next copy may begin once the log is smaller than before the last one. Otherwise it waits for two new
@@ -104,6 +107,9 @@ impl Groups {
 
     /// Seals memtables that are large or hold the log back, and tells the log what the tables hold.
     pub(super) fn oversee_space(&mut self) {
+        if self.env.peers.register.is_short_of_space() {
+            self.compact_for_space();
+        }
         for number in 0..self.env.attention.busy.len() {
             let at = self.env.attention.busy.get(number);
             let member = &mut self.members[at];
@@ -125,6 +131,15 @@ impl Groups {
         }
         self.seal_the_largest();
         self.free_the_oldest_segment();
+    }
+
+    /// Reclaims the garbage that is not counted: overwritten values, and deletions from before the last start.
+    #[cold]
+    fn compact_for_space(&mut self) {
+        if self.next_space_compaction <= self.env.now.mono {
+            self.next_space_compaction = self.env.now.mono.plus_millis(SPACE_COMPACTION_MS);
+            self.compact();
+        }
     }
 
     /// When the log has grown beyond what it may keep.

@@ -81,6 +81,7 @@ impl SharedAccounts {
         self.is_expected.store(is_expected, Ordering::Release);
     }
 
+    /// See [`SharedAccounts::expect`].
     #[inline]
     pub fn is_expected(&self) -> bool {
         self.is_expected.load(Ordering::Acquire)
@@ -138,6 +139,7 @@ impl SharedAccounts {
         self.has_import.store(import.is_some(), Ordering::Release);
     }
 
+    /// Whether the files wait for their import.
     #[inline]
     pub fn has_import(&self) -> bool {
         self.has_import.load(Ordering::Acquire)

@@ -126,16 +126,19 @@ impl<'a> Run<'a> {
     /// Starts the server, which must serve everything that was acknowledged.
     fn start(&mut self) -> Result<Running, String> {
         self.port = free_port().map_err(|e| format!("no free port: {e}"))?;
-        let arguments = &self.load.server_arguments;
+        let mut arguments = self.load.server_arguments.clone();
+        if arguments.is_empty() {
+            arguments.extend(MEMORY.map(str::to_owned));
+        }
+        // The log and the tables must meet the full disk themselves.
+        if !arguments.iter().any(|argument| argument.starts_with("--disk-reserve")) {
+            arguments.push("--disk-reserve=0".to_owned());
+        }
         let server = Server {
             program: self.load.server.clone().unwrap_or_else(|| sibling_program("pinion")),
             data_dir: self.disk.path().join("data"),
             port: self.port,
-            arguments: if arguments.is_empty() {
-                MEMORY.map(str::to_owned).to_vec()
-            } else {
-                arguments.clone()
-            },
+            arguments,
         };
         let cores =
             self.load.cores.iter().cycle().nth(self.report.rounds as usize).map_or("0", String::as_str);

@@ -8,7 +8,8 @@
 
 pub mod full_disk;
 mod ground;
-mod small_disk;
+#[doc(hidden)]
+pub mod small_disk;
 mod writer;
 
 use std::fmt;

@@ -8,6 +8,7 @@ mod built;
 mod cluster;
 mod compat;
 mod discard;
+mod disk_reserve;
 mod doors;
 mod encryption;
 mod grafana;

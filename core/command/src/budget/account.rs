@@ -21,6 +21,8 @@ pub struct Account {
     share: Share,
     /// Whether commands that may use more memory are rejected.
     pub out_of_memory: bool,
+    /// The same for lack of disk space.
+    pub out_of_space: bool,
 }
 
 impl Account {
@@ -33,6 +35,7 @@ impl Account {
             cache_claimant: Claimant::new(&budgets.cache_shares, core),
             share: usage.share(),
             out_of_memory: false,
+            out_of_space: false,
         }
     }
 

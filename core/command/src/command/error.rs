@@ -5,6 +5,9 @@ use pinion_shard::limits::{KEY_BYTES_MAX, PATTERN_BYTES_MAX};
 use crate::acl::Denied;
 use crate::protocol::resp::{Encoder, Request};
 
+const NO_SPACE: &str =
+    "NOSPACE the disk is nearly full, and the rest is reserved for deletions: delete keys, or add disk space";
+
 /// Longest part of a name, or of all arguments, that an error repeats.
 const QUOTED_BYTES_MAX: usize = 128;
 
@@ -69,6 +72,17 @@ impl CommandError<'_> {
     /// Whether the connection is closed after it.
     pub fn closes(&self) -> bool {
         matches!(self, CommandError::Http)
+    }
+
+    /// The refusal of a command that adds data, while the free disk space is reserved.
+    #[doc(hidden)]
+    pub const NO_SPACE: CommandError<'static> = CommandError::Text(NO_SPACE);
+
+    /// Whether it refuses a command that adds data, for lack of memory or disk space.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refuses_growth(&self) -> bool {
+        matches!(self, Self::OutOfMemory | Self::Text(NO_SPACE))
     }
 
     /// Whether only Pinion refuses the request. The client then expects no error, so the rest of its

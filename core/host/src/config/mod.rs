@@ -449,6 +449,8 @@ impl Given {
                 if self.value(name, parse_bool)? == Some(true) { "yes" } else { "no" }.to_owned(),
             ));
         }
+        shown
+            .push(("disk-reserve", self.value("disk-reserve", parse_memory)?.unwrap_or(1 << 30).to_string()));
         let service = self.value("sentinel-name", parse_name)?.filter(|name| !name.is_empty());
         shown.push(("sentinel-name", service.unwrap_or_else(|| SENTINEL_NAME.to_owned())));
         Ok(Config { shown, ..config })
@@ -557,6 +559,14 @@ impl Config {
     #[must_use]
     pub fn has_admin_tls(&self) -> bool {
         self.admin.is_some() && self.shown.iter().any(|(name, value)| *name == "admin-tls" && value == "yes")
+    }
+
+    /// The setting `disk-reserve`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_reserve_bytes(&self) -> u64 {
+        let shown = self.shown.iter().find(|(name, _)| *name == "disk-reserve");
+        shown.and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
     }
 
     fn show(&self) -> Vec<(&'static str, String)> {

@@ -580,6 +580,14 @@ pub const SETTINGS: &[Setting] = &[
     )
     .reloads(),
     setting(
+        "disk-reserve",
+        Kind::Bytes,
+        "BYTES",
+        "1GiB",
+        "A single node refuses commands that add data while less than this and the size of its memtables is free, so \
+         that deletions still work. At most a quarter of the file system counts. 0 disables the reserve",
+    ),
+    setting(
         "disk-bytes-per-second",
         Kind::Bytes,
         "BYTES",

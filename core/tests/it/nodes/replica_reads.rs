@@ -37,7 +37,7 @@ impl Scene {
         groups(&mut self.cluster, node).loads().map(|range| range.load.reads).sum()
     }
 
-    fn isolate(&mut self, node: usize, millis: u64) {
+    pub fn isolate(&mut self, node: usize, millis: u64) {
         for other in (0..3).filter(|other| *other != node) {
             self.cluster.cut(node, other, millis);
             self.cluster.cut(other, node, millis);

@@ -38,13 +38,6 @@ impl Scene {
             .expect("one leads")
     }
 
-    fn isolate(&mut self, node: usize) {
-        for other in (0..3).filter(|other| *other != node) {
-            self.cluster.cut(node, other, 10 * MILLIS);
-            self.cluster.cut(other, node, 10 * MILLIS);
-        }
-    }
-
     /// Does what a start or a reload does with this ACL file.
     fn read_file(&mut self, node: usize, text: &str, import: Import) {
         let users = Users::default().loaded(text.as_bytes(), None).expect("it is valid");
@@ -82,7 +75,7 @@ fn an_isolated_node_serves_no_data_after_a_revocation() {
         assert_eq!(scene.say(reader, "PINION READS STALE 60000"), "+OK");
         assert!(scene.say(reader, "GET k").ends_with('v'));
         assert!(scene.say(subscriber, "SUBSCRIBE news").ends_with(":1"));
-        scene.isolate(victim);
+        scene.isolate(victim, 10 * MILLIS);
         assert_eq!(scene.ask((victim + 1) % 3, "ACL DELUSER app"), ":1");
         scene.cluster.send(publisher, &words("PUBLISH news x"));
         let refusal = "-TRYAGAIN this node cannot confirm";
@@ -103,7 +96,7 @@ fn an_isolated_node_serves_no_data_after_a_revocation() {
 fn a_login_with_a_revoked_password_gets_no_data() {
     let mut scene = scene(902);
     let earlier = scene.log_in(1, "old");
-    scene.isolate(2);
+    scene.isolate(2, 10 * MILLIS);
     assert_eq!(scene.ask(0, "ACL SETUSER app resetpass >new"), "+OK");
     let later = scene.log_in(2, "old");
     scene.cluster.mend();
@@ -197,7 +190,7 @@ fn sharing_needs_the_level_and_every_member() {
 
     let mut scene = Scene::of(start(922, 1, 2), Default::default());
     scene.pass(3_000);
-    scene.isolate(2);
+    scene.isolate(2, 10 * MILLIS);
     assert!(scene.ask(0, "PINION USERS SHARE").contains("not every member has confirmed"));
     scene.cluster.mend();
     assert_eq!(scene.ask(0, "ACL SETUSER app"), "+OK");

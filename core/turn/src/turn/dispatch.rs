@@ -37,10 +37,9 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
         | CommandError::Later(_)
         | CommandError::UnknownSubcommand(_)
         | CommandError::Http => Label::NONE,
-        CommandError::Arity(_)
-        | CommandError::NoAuth
-        | CommandError::NoPermission(..)
-        | CommandError::OutOfMemory => lookup(request.name()).map_or(Label::NONE, known).rejected(),
+        _ if precedes_growth_refusal(error) || error.refuses_growth() => {
+            lookup(request.name()).map_or(Label::NONE, known).rejected()
+        }
         _ => lookup(request.name()).map_or(Label::NONE, known),
     }
 }
@@ -59,16 +58,19 @@ const NO_DATABASES_YET: CommandError<'static> = CommandError::Text(
 
 pub(super) type Resolved<'a> = Result<(CommandId, Action<'a>), CommandError<'a>>;
 
-/// What a request was resolved to while memory is short: commands that may need more are refused before their arguments are
-/// looked at.
+const fn precedes_growth_refusal(error: &CommandError<'_>) -> bool {
+    matches!(error, CommandError::Arity(_) | CommandError::NoAuth | CommandError::NoPermission(..))
+}
+
+/// While memory or disk space is short, a command that may add data is refused before its arguments are looked at.
 #[cold]
-fn in_memory<'a>(resolved: Resolved<'a>, request: &Request<'a>) -> Resolved<'a> {
-    let earlier = matches!(
-        &resolved,
-        Err(CommandError::Arity(_) | CommandError::NoAuth | CommandError::NoPermission(..))
-    );
+fn refuse_growth<'a>(
+    resolved: Resolved<'a>,
+    request: &Request<'a>,
+    refusal: CommandError<'a>,
+) -> Resolved<'a> {
     let adds = pinion_command::command::find(*request).is_ok_and(|(_, spec)| spec.has_flag("denyoom"));
-    if adds && !earlier { Err(CommandError::OutOfMemory) } else { resolved }
+    if adds && !resolved.as_ref().is_err_and(precedes_growth_refusal) { Err(refusal) } else { resolved }
 }
 
 /// The slot of a command whose keys lie in one.
@@ -137,7 +139,20 @@ impl<O: Owner> Core<O> {
     #[inline]
     pub(super) fn resolve<'a>(&self, connection: &Connection, request: Request<'a>) -> Resolved<'a> {
         let resolved = resolve(request, &connection.session.client.identity);
-        if self.account.out_of_memory { in_memory(resolved, &request) } else { resolved }
+        match self.growth_refusal() {
+            Some(refusal) => refuse_growth(resolved, &request, refusal),
+            None => resolved,
+        }
+    }
+
+    /// The error for commands that add data, if they are refused now.
+    #[inline]
+    pub(super) const fn growth_refusal(&self) -> Option<CommandError<'static>> {
+        match (self.account.out_of_memory, self.account.out_of_space) {
+            (false, false) => None,
+            (true, _) => Some(CommandError::OutOfMemory),
+            (false, true) => Some(CommandError::NO_SPACE),
+        }
     }
 
     #[cold]

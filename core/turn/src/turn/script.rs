@@ -70,7 +70,7 @@ impl<O: Owner> Core<O> {
             identity: connection.session.client.identity.clone(),
             protocol: connection.protocol(),
             databases: self.databases(conn),
-            is_out_of_memory: self.account.out_of_memory,
+            growth_refusal: self.growth_refusal(),
             seed: self.random.u64(..),
         };
         script::job(&self.scripts, &self.coordinator.link, caller, watches, steps)

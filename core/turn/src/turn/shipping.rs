@@ -132,7 +132,7 @@ impl<O: Owner> Core<O> {
                 count: self.settings.databases,
                 is_cluster: self.cluster.is_advertised(),
             },
-            is_out_of_memory: self.account.out_of_memory,
+            growth_refusal: self.growth_refusal(),
             seed: self.random.u64(..),
         };
         let step = Step::Script { ask, request: request.into(), database: selected };

@@ -256,7 +256,9 @@ impl<O: Owner> Core<O> {
             });
             let mut encoder = Encoder::new(&mut reply, connection.protocol());
             match resolved {
-                Err(CommandError::OutOfMemory) => return Err(CommandError::OutOfMemory),
+                Err(error) if error.refuses_growth() => {
+                    return Err(self.growth_refusal().expect("it has refused"));
+                }
                 Err(CommandError::NoPermission(name, denied)) => {
                     encoder.error(changed_permissions(denied));
                     self.note_denial(conn, name, denied, &request);

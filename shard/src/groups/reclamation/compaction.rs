@@ -3,6 +3,7 @@
 //! Apply adds up the size of what is deleted, by any means. Each replica looks at that sum every
 //! `reclaim_ms`. If it is a large part of the tables and has stopped growing, the replica flushes its
 //! memtable and compacts its whole tree. So the bytes rewritten are at most about 16 times the bytes deleted.
+//! While the disk is short of space, any part is worth that.
 
 use pinion_lsm::KeyRange;
 use pinion_wal::Mono;
@@ -55,11 +56,12 @@ impl Reclaimer {
     }
 
     /// Whether the garbage seen at the last look is worth a full compaction now.
-    fn is_worth_it(&self, apply: &Apply) -> bool {
+    fn is_worth_it(&self, apply: &Apply, env: &Env) -> bool {
         let (bytes, grown) =
             (self.seen.bytes - self.reclaimed_bytes, apply.garbage().bytes - self.seen.bytes);
         let part = if grown == 0 { GARBAGE_PART_IDLE } else { GARBAGE_PART_BUSY };
-        grown <= bytes / GARBAGE_PART_IDLE && bytes >= apply.tree().table_bytes(KeyRange::default()) / part
+        let is_large = || bytes >= apply.tree().table_bytes(KeyRange::default()) / part;
+        grown <= bytes / GARBAGE_PART_IDLE && (env.peers.register.is_short_of_space() || is_large())
     }
 
     /// Schedules a full compaction for an operator.
@@ -97,7 +99,7 @@ impl Reclaimer {
                 self.stage = Stage::Watching(now.plus_millis(env.options.reclaim_ms));
             }
             Stage::Requested(_) => self.flush_for_compaction(group, env),
-            Stage::Watching(_) if is_settled && self.is_worth_it(apply) => {
+            Stage::Watching(_) if is_settled && self.is_worth_it(apply, env) => {
                 self.flush_for_compaction(group, env)
             }
             Stage::Watching(_) if is_settled && self.seen == apply.garbage() => self.stage = Stage::Idle,

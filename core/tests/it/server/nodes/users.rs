@@ -38,7 +38,6 @@ fn admin(server: &Server) -> Client {
 }
 
 /// Whether the gateway gets as far as comparing the signature.
-#[expect(clippy::disallowed_methods, reason = "the server compares the date with its own clock")]
 fn knows_key(server: &Server, id: &str) -> bool {
     let now = std::process::Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output().expect("date runs");
     let now = String::from_utf8_lossy(&now.stdout).trim().to_owned();
