@@ -23,7 +23,7 @@ impl Nodes {
     /// Places for four nodes, of which the first are founded together. Each test has its own number, and by that its ports.
     fn new(test: u16, founders: u16) -> Option<Self> {
         let (server, dir) = (Some(built::program("pinion")?), oracle::fresh_dir(&format!("upkeep-{test}")));
-        let port = 12_000 + (std::process::id() % 64) as u16 * 200 + test * 10;
+        let port = 12_000 + (std::process::id() % 64) as u16 * 200 + test * 5;
         let site = |nodes| {
             let options =
                 Options { nodes, port, dir: dir.clone(), memory: "128MiB".into(), server: server.clone() };
