@@ -65,6 +65,7 @@
 //! | `only-the-first-key-checked` | a user may use any key behind the first one of a command |
 //! | `deleted-user-stays` | the connections of a deleted user go on |
 //! | `stale-login-kept` | a login with a revoked password, on a node without a lease, later gets data |
+//! | `revoked-user-changes-users` | a deleted user creates itself again through a node that was cut off |
 //! | `selectors-add-up` | a user may run any of its commands with any of its keys |
 //! | `strangers-let-in` | protected mode lets other machines in while no password is asked |
 //! | `secrets-in-sketches` | SLOWLOG shows the arguments of AUTH and its kin |

@@ -41,6 +41,8 @@ pub(crate) const COUNT_ROWS_MAX: usize = 4 * EXACT_COUNT_KEYS_MAX as usize;
 pub(crate) const GARBAGE_PART_IDLE: u64 = 16;
 /// The same while deletions go on slowly.
 pub(crate) const GARBAGE_PART_BUSY: u64 = 4;
+/// The same while the disk is short of space.
+pub(crate) const GARBAGE_PART_SHORT: u64 = 256;
 /// The transactions that may hold or await locks in one group.
 pub(crate) const LOCKS_MAX: usize = 256;
 /// The prepared and decided transactions that one group keeps.

@@ -161,7 +161,11 @@ impl<'a> Reload<'a> {
         let sources = Config { acl_file: self.loaded.acl_file.clone(), ..config.clone() };
         let files = shared_users::files(&sources, text.as_deref(), access_keys.as_ref())?;
         let loaded = |users: &Users| match self.are_users_shared() {
-            true => Ok(users.clone()),
+            true if config.password == self.loaded.password => Ok(users.clone()),
+            true => {
+                let of_files = acl_file::users(&sources, text.as_deref(), &Users::default())?;
+                acl_file::overridden(&sources, &of_files).map_or_else(|| Ok(users.clone()), Err)
+            }
             false => reloaded_users(&config, &self.loaded, text.as_deref(), users),
         };
         // Both or neither: the settings change only when the users did.

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::{NodeError, acl_file, founding};
 
 /// Exists if the cluster shares its users, or is new. It outlasts the loss of the node's replica of group 0.
-const SHARED: &str = "SHARED_USERS";
+pub(super) const SHARED: &str = "SHARED_USERS";
 /// An operator creates it to put the node's files in force without a login.
 const LOAD: &str = "LOAD_USERS";
 
@@ -75,6 +75,8 @@ impl SharedUsers {
             return Import::Merge;
         }
         match founding::remove(&self.directory, LOAD) {
+            // Its files are in force anyway.
+            Ok(()) if !self.accounts().are_shared() => return Import::Merge,
             Ok(()) => info!(target: NODE, "found {LOAD}: this node's files replace the users of the cluster"),
             Err(cause) => {
                 warn!(target: NODE, "{LOAD} is ignored, because it cannot be removed: {cause}");

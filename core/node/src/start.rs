@@ -23,7 +23,7 @@ use pinion_shard::clock::Word;
 use pinion_shard::layout::{self, Founding, Layout, Wanted};
 use pinion_shard::loss::accept_loss;
 use pinion_shard::members::{Level, Register};
-use pinion_shard::{ClusterId, GroupId, Groups, NodeId, OpenError, Standing, rehome};
+use pinion_shard::{CATALOG_GROUP, ClusterId, GroupId, Groups, NodeId, OpenError, Standing, rehome};
 use pinion_turn::turn::reporter::Reporter;
 use pinion_turn::turn::{Core, Settings};
 use pinion_wal::Mono;
@@ -277,6 +277,13 @@ enum CoreError {
     #[error("the cluster of this data directory uses feature level {}, which this version does not support: \
      start a newer version", .0.0)]
     Level(Level),
+    /// The users of its files may include revoked ones.
+    #[error(
+        "the users are stored in group 0, which is damaged, and this node has no peer to ask. To serve with the users of \
+     its own settings, check those, and delete the file {} in the data directory",
+        shared_users::SHARED
+    )]
+    Users,
     /// It waits for something that never comes.
     #[error("the data directory cannot be opened: recovery has stalled. This is a bug in Pinion")]
     Stalled,
@@ -533,6 +540,12 @@ impl Node {
         }
         if self.settings.neighbours.is_none() && !groups.cluster_members().all().eq([self.layout.replica()]) {
             return Err(CoreError::Company);
+        }
+        let (accounts, is_alone) = (&self.register.accounts, groups.cluster_members().all().count() == 1);
+        let is_catalog_lost =
+            matches!(groups.standing(CATALOG_GROUP), Some(Standing::Damaged(_) | Standing::Halted(_)));
+        if is_alone && is_catalog_lost && accounts.is_expected() && accounts.version() == 0 {
+            return Err(CoreError::Users);
         }
         for id in groups.ids() {
             if let Some(Standing::Damaged(why) | Standing::Halted(why)) = groups.standing(id) {

@@ -10,7 +10,7 @@ use grants::Grants;
 use pinion_wal::{LogIndex, Mono};
 
 use super::Groups;
-use crate::catalog::accounts::{ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, EDIT_RETRY_MS, Edit};
+use crate::catalog::accounts::{ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, EDIT_RETRY_MS, Edit, Files};
 use crate::catalog::to_json;
 use crate::consensus::peer::{Outgoing, Said, Urgency};
 use crate::limits::CLOCK_DRIFT_PERCENT_MAX;
@@ -27,7 +27,9 @@ const RENEWAL_MS: u64 = 500;
 const RETRY_MS: u64 = 100;
 /// The interval between two requests while a client waits for a change.
 const POLL_MS: u64 = 5;
-/// A warning names this many outdated entries.
+/// A replacement by the files is given up after this time. Later, it could undo changes that its operator has not seen.
+const REPLACEMENT_MS_MAX: u64 = 60_000;
+/// A log line names this many entries.
 const NAMES_SHOWN: usize = 5;
 const NEVER: Mono = Mono(u64::MAX);
 
@@ -45,6 +47,10 @@ pub(super) struct Keeper {
     asked: Option<LeaseRequest>,
     is_granted: bool,
     next_edit: Mono,
+    /// When a waiting replacement is given up.
+    replacement_end: Option<Mono>,
+    /// The names that the running import has asked to change.
+    imported: Vec<String>,
     grants: Option<Grants>,
 }
 
@@ -135,8 +141,7 @@ impl Groups {
             self.request_lease();
         }
         self.end_service_without_lease();
-        let shared = &self.env.peers.register.accounts;
-        if shared.has_import() && now < shared.lease_end() && self.keeper.next_edit <= now {
+        if self.env.peers.register.accounts.has_import() {
             self.import_files();
         }
     }
@@ -178,7 +183,7 @@ impl Groups {
     pub(super) fn next_look_at_accounts(&self) -> Option<Mono> {
         let version = self.keeper.published.as_ref()?.version;
         let (shared, now) = (&self.env.peers.register.accounts, self.env.now.mono);
-        let is_busy = self.keeper.stored < version || shared.has_import();
+        let is_busy = self.keeper.stored < version || shared.has_import() && now < shared.lease_end();
         [self.next_lease_request(), is_busy.then(|| now.plus_millis(POLL_MS))].into_iter().flatten().min()
     }
 
@@ -243,11 +248,19 @@ impl Groups {
 
     /// Sends the edit that the files call for. The import ends when they call for none.
     fn import_files(&mut self) {
-        let register = self.env.peers.register.clone();
-        let Some((accounts, (files, import))) = self.keeper.published.clone().zip(register.accounts.import())
-        else {
-            return;
-        };
+        let (register, now) = (self.env.peers.register.clone(), self.env.now.mono);
+        let Some((files, import)) = register.accounts.import() else { return };
+        if import == Import::Replace
+            && *self.keeper.replacement_end.get_or_insert(now.plus_millis(REPLACEMENT_MS_MAX)) <= now
+        {
+            self.env.say(
+                "the users were not replaced, because group 0 does not answer. Create LOAD_USERS again"
+                    .to_owned(),
+            );
+            return self.end_import(&files);
+        }
+        let is_due = now < register.accounts.lease_end() && self.keeper.next_edit <= now;
+        let Some(accounts) = self.keeper.published.clone().filter(|_| is_due) else { return };
         let node = self.env.layout.node.0;
         let (changes, outdated) = match import {
             Import::Merge => accounts.merge(node, &files),
@@ -268,22 +281,34 @@ impl Groups {
             ));
         } else if accounts.accepts(&edit) {
             self.keeper.next_edit = self.env.now.mono.plus_millis(EDIT_RETRY_MS);
+            if !edit.changes.is_empty() {
+                self.keeper.imported = edit.changes.keys().cloned().collect();
+            }
             return self.edit_accounts(edit);
         } else if !outdated.is_empty() {
-            self.env.say(describe_outdated(&outdated));
+            self.env.say(format!(
+                "this node's requirepass, aclfile or access-keys-file may be outdated, and is ignored for: {}. The \
+                 cluster's users are in force. Update the files, for example with ACL SAVE, or put them in force with ACL LOAD",
+                list(&outdated)
+            ));
         }
-        register.accounts.end_import(&files);
+        self.keeper.imported.retain(|name| accounts.value(name) == files.values.get(name));
+        if !self.keeper.imported.is_empty() {
+            self.env.say(format!(
+                "this node's files have changed in the whole cluster: {}",
+                list(&self.keeper.imported)
+            ));
+        }
+        self.end_import(&files);
+    }
+
+    fn end_import(&mut self, files: &Arc<Files>) {
+        self.env.peers.register.accounts.end_import(files);
+        (self.keeper.replacement_end, self.keeper.imported) = (None, Vec::new());
     }
 }
 
-fn describe_outdated(names: &[String]) -> String {
-    let shown = Vec::from_iter(
-        names.iter().take(NAMES_SHOWN).map(|name| format!("{name:.80}").escape_debug().to_string()),
-    );
-    let more = if names.len() > NAMES_SHOWN { " and others" } else { "" };
-    format!(
-        "this node's requirepass, aclfile or access-keys-file may be outdated, and is ignored for: {}{more}. The \
-         cluster's users are in force. Update the files, for example with ACL SAVE, or put them in force with ACL LOAD",
-        shown.join(", ")
-    )
+fn list(names: &[String]) -> String {
+    let shown = names.iter().take(NAMES_SHOWN).map(|name| format!("{name:.80}").escape_debug().to_string());
+    Vec::from_iter(shown).join(", ") + if names.len() > NAMES_SHOWN { " and others" } else { "" }
 }

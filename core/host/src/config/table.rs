@@ -584,7 +584,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Bytes,
         "BYTES",
         "1GiB",
-        "A single node refuses commands that add data while less than this and the size of its memtables is free, so \
+        "A single node refuses commands that add data while less than this and the size of its memtables and buffers is free, so \
          that deletions still work. At most a quarter of the file system counts. 0 disables the reserve",
     ),
     setting(

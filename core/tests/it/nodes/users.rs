@@ -106,6 +106,20 @@ fn a_login_with_a_revoked_password_gets_no_data() {
 
 /// O11
 #[test]
+fn a_deleted_user_cannot_create_itself_again() {
+    let mut scene = scene(906);
+    let client = scene.log_in(2, "old");
+    scene.isolate(2, 10 * MILLIS);
+    assert_eq!(scene.ask(0, "ACL DELUSER app"), ":1");
+    scene.cluster.send(client, &words("ACL SETUSER app on >old +@all"));
+    scene.pass(100);
+    scene.cluster.mend();
+    scene.pass(MILLIS);
+    assert_eq!(scene.ask(0, "ACL USERS"), "*1 default");
+}
+
+/// O11
+#[test]
 fn a_deleted_user_cannot_log_in_after_a_power_cut() {
     let mut scene = scene(903);
     assert_eq!(scene.ask(0, "ACL SETUSER admin on >secret +@all, ACL DELUSER app"), "+OK :1");
@@ -137,6 +151,13 @@ fn files_change_only_what_an_operator_has_edited() {
     let client = scene.log_in(0, "old");
     scene.read_file(1, "user app on >other ~* &* +@all", Import::Merge);
     assert_eq!(scene.say(client, "GET k"), "closed");
+
+    scene.isolate(1, 10 * MILLIS);
+    scene.read_file(1, "", Import::Replace);
+    scene.pass(7 * MILLIS);
+    scene.cluster.mend();
+    scene.pass(MILLIS);
+    assert_eq!(scene.ask(1, "ACL USERS"), "*2 app default", "a request to load the files expires");
 }
 
 /// A selector that is added twice shows twice.
@@ -206,6 +227,7 @@ fn returning_users_are_caught() {
         ("users-without-lease", "an_isolated_node_serves_no_data_after_a_revocation"),
         ("earlier-user-leases-forgotten", "an_isolated_node_serves_no_data_after_a_revocation"),
         ("stale-login-kept", "a_login_with_a_revoked_password_gets_no_data"),
+        ("revoked-user-changes-users", "a_deleted_user_cannot_create_itself_again"),
         ("users-confirmed-unstored", "a_deleted_user_cannot_log_in_after_a_power_cut"),
         ("outdated-files-imported", "files_change_only_what_an_operator_has_edited"),
     ] {

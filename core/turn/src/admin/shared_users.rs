@@ -4,18 +4,19 @@
 //! wins. It replies when no member can serve data with an older version.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use pinion_cluster::cluster::owner::Owner;
-use pinion_command::acl::{DEFAULT, Hash, Users, shared};
-use pinion_command::command::{CommandError, CommandId};
+use pinion_command::acl::{DEFAULT, Hash, User, Users, shared};
+use pinion_command::command::{CommandError, CommandId, find};
 use pinion_command::mesh::chore::{self, Chore};
-use pinion_command::protocol::resp::{Encoder, Protocol, Request};
+use pinion_command::protocol::resp::{Encoder, OwnedRequest, Protocol, Request};
 use pinion_host::ConnId;
 use pinion_shard::accounts::{
     ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, EDIT_RETRY_MS, Edit, Files, Outcome,
 };
 use pinion_shard::members::Level;
-use pinion_wal::Mono;
+use pinion_wal::{Mono, planted};
 
 use super::Context;
 use crate::connection::conn::Fence;
@@ -33,6 +34,7 @@ const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
 );
 const NOT_SENT: &str =
     "TRYAGAIN the users were not changed: group 0 does not answer. See `pinionctl cluster status`";
+const REVOKED: &str = "NOPERM this user has lost the right to change users while the command waited";
 const IN_DOUBT: &str = "UNKNOWN the users may still change: group 0 has not answered in time. Check ACL LIST";
 const UNCONFIRMED: &str = "UNKNOWN the change is stored, but not every member has confirmed it. The first change \
                            needs all members: see `pinionctl cluster status`";
@@ -61,6 +63,24 @@ impl Change {
             Self::Delete(names) => names.iter().map(Vec::len).sum(),
             Self::Load | Self::Share => 0,
         }
+    }
+
+    /// Whether `caller` still exists among `users`, and may ask for this change.
+    fn is_allowed(&self, caller: &Caller, users: &Users) -> bool {
+        let (name, subcommand) = match self {
+            _ if caller.command.spec().name == "config" => ("config", "set"),
+            Self::Set(..) => ("acl", "setuser"),
+            Self::Delete(_) => ("acl", "deluser"),
+            Self::Load => ("acl", "load"),
+            Self::Share => ("pinion", "users"),
+        };
+        let words = [name, subcommand].concat().into_bytes();
+        let request = OwnedRequest::from_parts(words, &[name.len(), name.len() + subcommand.len()]);
+        let (request, user) = (request.as_request(), users.now(&caller.user));
+        find(request)
+            .ok()
+            .zip(user)
+            .is_some_and(|((command, spec), user)| user.check(command, spec, &request).is_ok())
     }
 
     /// The edit for these accounts, whose users are `users`, or the text of an error.
@@ -103,8 +123,14 @@ enum Stage {
     Applied(u64, usize),
 }
 
+struct Caller {
+    user: Arc<User>,
+    command: CommandId,
+}
+
 struct Pending {
     gathering: u32,
+    caller: Caller,
     change: Change,
     stage: Stage,
     deadline: Mono,
@@ -169,17 +195,17 @@ impl<O: Owner> Context<'_, O> {
         if pending.len() >= PENDING_MAX || bytes > ACCOUNT_BYTES_MAX {
             return self.connections.refuse(conn, &TOO_MANY);
         }
+        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return };
+        connection.fence = Some(Fence::default());
+        let caller = Caller { user: connection.session.client.identity.user().clone(), command };
         let gathering = self.connections.gather(conn, command, Shape::Cores(Report::Chore), 1);
-        if let Some(connection) = self.connections.router.conns.get_mut(conn) {
-            connection.fence = Some(Fence::default());
-        }
         let mut stage = Stage::Queued;
         if matches!(change, Change::Load) {
             self.state.chores.push((gathering, Chore::LoadUsers));
             stage = Stage::Reading;
         }
         let deadline = self.clock.now.mono.plus_millis(self.live.request_timeout_ms + ACCOUNT_LEASE_MS);
-        self.state.shared_users.pending.push_back(Pending { gathering, change, stage, deadline });
+        self.state.shared_users.pending.push_back(Pending { gathering, caller, change, stage, deadline });
     }
 
     /// PINION USERS [SHARE]
@@ -260,6 +286,11 @@ impl<O: Owner> Context<'_, O> {
                     || register.accounts.lease_end() <= now
                 {
                     return None;
+                }
+                if !pending.change.is_allowed(&pending.caller, &users)
+                    && !planted::is("revoked-user-changes-users")
+                {
+                    return error(REVOKED.as_bytes());
                 }
                 match pending.change.edit(&accounts, &users, &register.accounts.files(), self.settings.node.0)
                 {

@@ -3,7 +3,7 @@
 //! Apply adds up the size of what is deleted, by any means. Each replica looks at that sum every
 //! `reclaim_ms`. If it is a large part of the tables and has stopped growing, the replica flushes its
 //! memtable and compacts its whole tree. So the bytes rewritten are at most about 16 times the bytes deleted.
-//! While the disk is short of space, any part is worth that.
+//! While the disk is short of space, that factor is 256.
 
 use pinion_lsm::KeyRange;
 use pinion_wal::Mono;
@@ -11,7 +11,7 @@ use pinion_wal::Mono;
 use crate::apply::{Apply, Garbage};
 use crate::group::Group;
 use crate::groups::env::Env;
-use crate::limits::{GARBAGE_PART_BUSY, GARBAGE_PART_IDLE};
+use crate::limits::{GARBAGE_PART_BUSY, GARBAGE_PART_IDLE, GARBAGE_PART_SHORT};
 
 /// How often a replica looks whether its flush has finished, in milliseconds.
 const POLL_MS: u64 = 100;
@@ -59,9 +59,12 @@ impl Reclaimer {
     fn is_worth_it(&self, apply: &Apply, env: &Env) -> bool {
         let (bytes, grown) =
             (self.seen.bytes - self.reclaimed_bytes, apply.garbage().bytes - self.seen.bytes);
-        let part = if grown == 0 { GARBAGE_PART_IDLE } else { GARBAGE_PART_BUSY };
-        let is_large = || bytes >= apply.tree().table_bytes(KeyRange::default()) / part;
-        grown <= bytes / GARBAGE_PART_IDLE && (env.peers.register.is_short_of_space() || is_large())
+        let part = match grown {
+            _ if env.peers.register.is_short_of_space() => GARBAGE_PART_SHORT,
+            0 => GARBAGE_PART_IDLE,
+            _ => GARBAGE_PART_BUSY,
+        };
+        grown <= bytes / GARBAGE_PART_IDLE && bytes >= apply.tree().table_bytes(KeyRange::default()) / part
     }
 
     /// Schedules a full compaction for an operator.

@@ -24,6 +24,8 @@ pub const EDIT_RETRY_MS: u64 = 200;
 const ENTRY_BYTES: usize = 64;
 /// The deleted names that are remembered.
 const TOMBSTONES_MAX: usize = 4_096;
+/// The earlier values of a name that are remembered.
+const FORMER_VALUES_MAX: usize = 16;
 /// The edits whose outcome can be looked up.
 const TICKETS_MAX: usize = 64;
 /// The version that the first edit makes.
@@ -39,6 +41,12 @@ pub const DEFAULT_USER: &str = "user default";
 /// A value with password hashes or a secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub String);
+
+impl Secret {
+    fn digest(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(self.0.as_bytes())
+    }
+}
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -121,6 +129,8 @@ pub struct Entry {
     pub changed: u64,
     /// The node from whose files that change was.
     source: Option<u64>,
+    /// The digests of its earlier values, newest first.
+    former: Vec<u64>,
 }
 
 /// One version of the shared users and keys.
@@ -131,8 +141,8 @@ pub struct Accounts {
     /// Whether every member knows that the users are shared, and therefore serves only under a lease.
     pub is_everywhere: bool,
     entries: BTreeMap<String, Entry>,
-    /// The last version that changed a name whose tombstone was dropped.
-    forgotten: u64,
+    /// Whether a tombstone was dropped.
+    has_forgotten: bool,
     /// The tickets of the latest versions, newest first.
     tickets: VecDeque<u64>,
     /// By node: the last version that its files are known to have equalled.
@@ -203,7 +213,11 @@ impl Accounts {
             let is_replaced = source.is_some() && name != DEFAULT_USER;
             let old = self.entries.get(&name).filter(|old| old.value.is_some() && !is_replaced);
             let created = old.map_or(self.version, |old| old.created);
-            self.entries.insert(name, Entry { value, created, changed: self.version, source });
+            let earlier = self.entries.get(&name).into_iter();
+            let former = earlier
+                .flat_map(|old| old.value.iter().map(Secret::digest).chain(old.former.iter().copied()));
+            let former = former.take(FORMER_VALUES_MAX).collect();
+            self.entries.insert(name, Entry { value, created, changed: self.version, source, former });
         }
     }
 
@@ -215,7 +229,7 @@ impl Accounts {
             let Some(oldest) = tombstones().map(|(_, entry)| entry.changed).min().filter(|_| is_over) else {
                 return;
             };
-            self.forgotten = oldest;
+            self.has_forgotten = true;
             self.entries.retain(|_, entry| entry.value.is_some() || entry.changed > oldest);
         }
     }
@@ -251,22 +265,27 @@ impl Accounts {
     /// Divides the [differences](Accounts::differences) into those that an operator has made in the files of `node`,
     /// and the names for which those files may be outdated.
     ///
-    /// The files have changed if the cluster has not changed a name since they last agreed with it.
+    /// The files have changed if the cluster has not changed a name since they last agreed with it. They may also have
+    /// been put back from an old copy, so they restore no deleted name and no earlier value.
     #[must_use]
     pub fn merge(&self, node: u64, files: &Files) -> (Changes, Vec<String>) {
-        let agreed = match self.agreed.get(&node) {
-            Some(&(version, scope)) if scope == files.scope => version,
+        let (agreed, has_same_scope) = match self.agreed.get(&node) {
+            Some(&(version, scope)) if scope == files.scope => (version, true),
             // The node had no opinion on some names, so the agreement says nothing about them.
-            Some(_) => FIRST_VERSION,
-            None => 0,
+            Some(_) => (FIRST_VERSION, false),
+            None => (0, false),
         };
-        let is_outdated = |name: &String| match self.entries.get(name) {
+        let is_outdated = |name: &String, value: &mut Option<Secret>| match self.entries.get(name) {
             _ if planted::is("outdated-files-imported") => false,
-            Some(entry) => entry.changed > agreed && entry.source != Some(node),
-            None => self.forgotten.max(FIRST_VERSION) > agreed,
+            None => agreed == 0 || self.has_forgotten,
+            Some(entry) if entry.changed > agreed && entry.source != Some(node) => true,
+            Some(entry) => match value {
+                Some(value) => entry.value.is_none() || entry.former.contains(&value.digest()),
+                None => !has_same_scope,
+            },
         };
         let mut changes = self.differences(files);
-        let outdated = changes.extract_if(.., |name, _| is_outdated(name)).map(|(name, _)| name).collect();
+        let outdated = changes.extract_if(.., is_outdated).map(|(name, _)| name).collect();
         (changes, outdated)
     }
 }
@@ -316,7 +335,22 @@ mod tests {
         assert_eq!(start(&mut accounts, 1, ALL, "a=2 c=1"), "a=2 c=1");
         assert_eq!(start(&mut accounts, 2, ALL, "a=1 b=1"), "a=2 c=1");
         assert_eq!(start(&mut accounts, 2, ALL, "a=2 c=1"), "a=2 c=1");
-        assert_eq!(start(&mut accounts, 2, ALL, "a=3 b=1"), "a=3 b=1");
+        assert_eq!(start(&mut accounts, 2, ALL, "a=3 d=1"), "a=3 d=1");
+    }
+
+    #[test]
+    fn a_file_from_an_old_copy_restores_nothing() {
+        let mut accounts = founded("a=1 b=1");
+        command(&mut accounts, "a b=2");
+        assert_eq!(start(&mut accounts, 1, ALL, "b=2"), "b=2");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=1 b=1"), "b=2");
+    }
+
+    #[test]
+    fn the_first_file_of_a_node_deletes_nothing() {
+        let mut accounts = founded("a=1");
+        assert_eq!(start(&mut accounts, 1, Scope::default(), ""), "a=1");
+        assert_eq!(start(&mut accounts, 1, ALL, "b=1"), "a=1 b=1");
     }
 
     #[test]

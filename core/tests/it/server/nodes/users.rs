@@ -114,3 +114,27 @@ fn a_changed_requirepass_takes_effect_with_the_restart_of_one_node() {
     }
     assert!(accepts(&servers[1], "app", "secret"));
 }
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the test damages a file")]
+fn a_lone_node_that_has_lost_its_shared_users_does_not_fall_back_to_its_files() {
+    let Some(cpus) = cpus(1) else { return };
+    let scratch = Scratch::new("lost-users");
+    let flags = ["--cores", &cpus, "--memory", "128MiB"];
+    let server = Server::start(&scratch, &flags);
+    assert_eq!(settled(&mut server.connect(), &["PINION", "USERS", "SHARE"]), "OK");
+    assert_eq!(server.connect().ask(&["CONFIG", "SET", "requirepass", "secret"]), "OK");
+    let marker = scratch.path().join("data/SHARED_USERS");
+    eventually(|| marker.exists());
+    server.stop_having_said(&[]);
+    let server = Server::start(&scratch, &flags);
+    assert!(server.connect().ask(&["GET", "k"]).starts_with("NOAUTH"));
+    server.stop_having_said(&[]);
+    for file in std::fs::read_dir(scratch.path().join("data/tree-00000000")).expect("it exists") {
+        std::fs::write(file.expect("it is listed").path(), [0xff; 8192]).expect("it is writable");
+    }
+    let (code, said) = outcome(pinion(&scratch).args(flags));
+    assert!(code == Some(1) && said.contains("delete the file SHARED_USERS"), "{said}");
+    std::fs::remove_file(marker).expect("it exists");
+    assert_eq!(Server::start(&scratch, &flags).connect().ask(&["PING"]), "PONG");
+}
