@@ -192,7 +192,10 @@ impl Groups {
         let (node, life, sent) = (self.env.layout.node.0, self.env.peers.life, self.env.now.mono.0);
         let request = LeaseRequest { node, life, sent, installed, stored };
         (self.keeper.asked, self.keeper.is_granted) = (Some(request), false);
-        match NodeId(self.env.board().leader.load(Relaxed)) {
+        // A replica with a damaged log takes no part in Raft, but its node still forwards requests.
+        let stopped = self.members.first().map(|member| &member.group).filter(|it| it.state.is_stopped());
+        let overheard = stopped.and_then(|group| group.overheard?.0.by);
+        match overheard.unwrap_or(NodeId(self.env.board().leader.load(Relaxed))) {
             NodeId(0) => {}
             leader if leader == self.env.layout.node => self.grant_lease(request),
             leader => self.send_urgent_note(leader, &Note::LeaseRequest(request)),

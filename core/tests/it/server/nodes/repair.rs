@@ -120,3 +120,30 @@ fn a_node_with_a_damaged_log_says_how_it_is_replaced() {
     assert_eq!(settled(&mut servers[0].connect(), &["GET", "lost"]), "acknowledged");
     assert!(is_whole(&servers[0]));
 }
+
+/// Its users are current, so it keeps its lease on them.
+#[test]
+fn a_node_with_a_damaged_log_of_group_0_forwards_requests() {
+    let Some(cpus) = cpus(1) else { return };
+    let nodes = Nodes::new("catalog-amnesia", 26);
+    let mut servers = nodes.start_all(&cpus);
+    let mut client = servers[0].connect();
+    assert_eq!(settled(&mut client, &["ACL", "SETUSER", "app"]), "OK");
+    eventually(|| {
+        let catalog = client.ask(&["PINION", "CATALOG"]);
+        let version =
+            serde_json::from_str::<serde_json::Value>(&catalog).expect("it is JSON")["version"].to_string();
+        client.ask(&["PINION", "JOB", "START", &version, r#"{"set":{"name":"cooldown","value":5000}}"#]);
+        catalog.contains("cooldown")
+    });
+    write_all(&servers[0]);
+    servers[0].kill();
+    for path in files(&nodes.scratches[0], "log-0000", "segment") {
+        flip(&path, |bytes| {
+            bytes.windows(4).take(8 << 20).position(|text| text == b"cool" || text == b"down")
+        });
+    }
+    servers[0] = nodes.start(0, &cpus);
+    servers[0].await_line("group 0 ");
+    read_all(&servers[0]);
+}
