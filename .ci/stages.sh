@@ -226,6 +226,20 @@ full_disk() {
   cargo_test --test it disk_reserve:: -- --ignored
 }
 
+# several_disks SEED KILLS ROUNDS: kills, power cuts and full disks on three file systems, while ranges split and merge.
+several_disks() {
+  if ((EUID != 0)) || [[ ! -c /dev/fuse || ! -c /dev/loop-control ]]; then not_run "needs root, /dev/fuse and loop devices"; fi
+  local flags=(--seed "$1" --server "$bin/pinion" --disks 3 --ranges) output
+  PINION_SEED=$1 PINION_KILLS=$2 cargo_test --test it torture::a_node_on_three -- --ignored --nocapture
+  "$bin/pinionctl" power-cut "${flags[@]}" --cuts "$2" --life-ms-max 800
+  if output=$(PINION_PLANTED=volume-not-synced "$bin/pinionctl" power-cut "${flags[@]}" --cuts 50 --output "$(new_directory)" 2>&1); then
+    echo "volume-not-synced was not caught: $output"
+    return 1
+  fi
+  echo "volume-not-synced was caught: ${output%%;*}"
+  "$bin/pinionctl" full-disk "${flags[@]}" --rounds "$3"
+}
+
 # chaos SEED SECONDS [FLAG...]: a cluster under load and faults. Network and disk faults need root,
 # and CI requires them.
 chaos() {

@@ -301,6 +301,12 @@ pub mod node {
         remove_member, remove_member_at, report_panics, run, run_with_warnings, watch,
     };
 
+    /// Opens the directories on further disks.
+    #[doc(hidden)]
+    pub mod volumes {
+        pub use pinion_node::volumes::{Opened, RECORD, check, open};
+    }
+
     /// Reads the key file for encryption at rest.
     pub mod key_file {
         pub use pinion_node::key_file::{create, open, random_key, read, replace};

@@ -29,6 +29,9 @@
 //! | `object-file-not-synced` | the bytes of an object file are not synced |
 //! | `object-name-not-synced` | the name of an object file is not synced |
 //! | `object-read-before-sync` | an object file can be read before its name is durable |
+//! | `volume-not-synced` | a link points to a file whose name on its volume is not durable |
+//! | `separated-links-stay` | links that a copy has separated count as links to different files |
+//! | `orphans-removed-at-once` | files on volumes that have no link are removed although groups are damaged |
 //! | `directory-not-locked` | a server uses a data directory without locking it |
 //! | `overload-is-final` | overload is answered with an error after which no client tries again |
 //! | `large-replies-dropped` | the reply of a write is dropped as soon as memory is full |

@@ -62,7 +62,7 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "The disk is full"}
       - alert: PinionDiskFilling
-        expr: pinion_disk_free_bytes / pinion_disk_size_bytes < 0.15
+        expr: pinion_disk_free_bytes / pinion_disk_size_bytes < 0.15 or pinion_volume_free_bytes / pinion_volume_size_bytes < 0.15
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "Less than 15 % of the disk is free"}

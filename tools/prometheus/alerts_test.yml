@@ -17,6 +17,8 @@ tests:
       - {series: 'pinion_cores_without_space{instance="disk-full"}', values: 0x20 1x20}
       - {series: 'pinion_disk_free_bytes{instance="disk-filling"}', values: 20x20 10x20}
       - {series: 'pinion_disk_size_bytes{instance="disk-filling"}', values: 100x20 100x20}
+      - {series: 'pinion_volume_free_bytes{instance="volume-filling", path="/mnt/b"}', values: 20x20 10x20}
+      - {series: 'pinion_volume_size_bytes{instance="volume-filling", path="/mnt/b"}', values: 100x20 100x20}
       - {series: 'pinion_groups_damaged{instance="data-damaged"}', values: 0x20 0x20}
       - {series: 'pinion_groups_halted{instance="data-damaged"}', values: 0x20 0x20}
       - {series: 'pinion_tables_damaged{instance="data-damaged"}', values: 0x20 1x20}
@@ -43,6 +45,7 @@ tests:
           - {labels: '{alertname="PinionDiskHung", instance="disk-hung"}', value: 1}
           - {labels: '{alertname="PinionDiskFull", instance="disk-full"}', value: 1}
           - {labels: '{alertname="PinionDiskFilling", instance="disk-filling"}', value: 1}
+          - {labels: '{alertname="PinionDiskFilling", instance="volume-filling"}', value: 1}
           - {labels: '{alertname="PinionDataDamaged", instance="data-damaged"}', value: 1}
           - {labels: '{alertname="PinionWritesThrottled", instance="writes-throttled"}', value: 1}
           - {labels: '{alertname="PinionClockWrong", instance="clock-wrong"}', value: 1}

@@ -7,7 +7,7 @@ pub mod faults;
 pub mod members;
 pub mod network;
 pub mod nodes;
-mod reshape;
+pub(crate) mod reshape;
 pub mod scaling;
 pub mod scheduler;
 pub mod site;

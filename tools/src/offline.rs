@@ -54,6 +54,8 @@ impl Held {
                 Err(errno) => return Err(format!("{shown}/{LOCK_FILE} cannot be locked: {errno}")),
             }
         }
+        // A missing disk would look like damage.
+        pinion_core::node::volumes::check(path)?;
         Ok(Self { path: path.to_owned(), _lock: lock, keys: Keys::default() })
     }
 

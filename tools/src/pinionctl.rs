@@ -22,11 +22,26 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Kill a server under load repeatedly and check that no acknowledged write is lost
-    Torture(torture::Options),
+    Torture {
+        #[command(flatten)]
+        options: torture::Options,
+        #[command(flatten)]
+        setup: torture::Setup,
+    },
     /// Simulate power loss under load repeatedly and check the same. Needs root
-    PowerCut(power::Options),
+    PowerCut {
+        #[command(flatten)]
+        options: power::Options,
+        #[command(flatten)]
+        setup: torture::Setup,
+    },
     /// Fill a server's disk under load and check that it recovers. Needs root
-    FullDisk(torture::full_disk::Options),
+    FullDisk {
+        #[command(flatten)]
+        options: torture::full_disk::Options,
+        #[command(flatten)]
+        setup: torture::Setup,
+    },
     /// Show request latency by stage, command and core, with stalls and disk syncs
     Latency(latency::Options),
     /// Draw a CPU profile of a running server as a flame graph
@@ -109,10 +124,14 @@ const HEADINGS: Headings<'_> = &[
 
 fn main() -> ExitCode {
     let outcome = match parse_with_headings::<Arguments>(HEADINGS).command {
-        Command::Torture(options) => torture::run(&options).map(|report| (report.to_string(), true)),
-        Command::PowerCut(options) => power::run(&options).map(|report| (report.to_string(), true)),
-        Command::FullDisk(options) => {
-            torture::full_disk::run(&options).map(|report| (report.to_string(), true))
+        Command::Torture { options, setup } => {
+            torture::run_with(&options, &setup).map(|report| (report.to_string(), true))
+        }
+        Command::PowerCut { options, setup } => {
+            power::run_with(&options, &setup).map(|report| (report.to_string(), true))
+        }
+        Command::FullDisk { options, setup } => {
+            torture::full_disk::run_with(&options, &setup).map(|report| (report.to_string(), true))
         }
         Command::Latency(options) => latency::run(&options).map(|text| (text, true)),
         Command::Profile(options) => profile::run(&options).map(|text| (text, true)),

@@ -16,6 +16,7 @@
 //! | `torn-acknowledged-cut` | damage to acknowledged records is cut off as if it were a torn tail |
 //! | `acceptance-for-ever` | what was damaged after an acceptance counts as accepted too |
 //! | `unreadable-refuses-the-log` | a sector that cannot be read keeps the whole log from opening |
+//! | `shared-file-removed-early` | a file on a volume is removed with its first link |
 //! | `full-disk-poisons` | a log that finds no space for a segment fails for good |
 
 /// Whether the bug `name` is planted on this thread.

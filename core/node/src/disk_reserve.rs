@@ -22,10 +22,15 @@ pub(crate) struct DiskReserve {
 
 impl DiskReserve {
     /// Tells the cores whether to refuse commands that add data. Returns whether the next look must be soon.
-    pub fn follow(&self, free_bytes: u64, size_bytes: u64) -> bool {
+    ///
+    /// `spaces` has the free bytes and the size of each file system that holds tables.
+    pub fn follow(&self, spaces: &[(u64, u64)]) -> bool {
+        let free_bytes: u64 = spaces.iter().map(|(free, _)| free).sum();
         // A member of a cluster hands its groups over instead. Some file systems report no size.
-        let applies = self.bytes > 0 && size_bytes > 0 && self.register.members().all().count() == 1;
-        let mut reserve = self.bytes.min(size_bytes / FILE_SYSTEM_PART);
+        let applies = self.bytes > 0
+            && spaces.iter().all(|(_, size)| *size > 0)
+            && self.register.members().all().count() == 1;
+        let mut reserve: u64 = spaces.iter().map(|(_, size)| self.bytes.min(size / FILE_SYSTEM_PART)).sum();
         if self.register.is_short_of_space() {
             reserve += reserve / HYSTERESIS_PART;
         }

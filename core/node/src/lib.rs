@@ -29,12 +29,14 @@ mod monitor;
 mod names;
 mod panics;
 mod reload;
+mod served;
 mod shared_users;
 pub mod signal;
 mod start;
 mod supervisor;
 mod topology;
 mod troubles;
+pub mod volumes;
 mod watch;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Watches the certificates and the free disk space. It has its own thread, because a file system can hang.
 #![expect(clippy::disallowed_methods, reason = "this thread is not a core")]
 
-use std::path::PathBuf;
+use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use pinion_command::mesh::publish::Published;
 use pinion_host::config::Live;
 use pinion_host::observe::board::Board;
 use pinion_host::observe::logging::NODE;
+use pinion_wal::disk::volumes::Volumes;
 use rustls::pki_types::UnixTime;
 use tracing::warn;
 
@@ -38,14 +40,20 @@ fn certificates(live: &Live) -> Vec<(&'static str, u64)> {
     all.into_iter().filter_map(|(setting, identity)| Some((setting, identity?.expiry()?))).collect()
 }
 
+/// The free bytes and the size of a file system.
+fn space(dir: &OwnedFd) -> Option<(u64, u64)> {
+    rustix::fs::fstatvfs(dir).ok().map(|it| (it.f_bavail * it.f_frsize, it.f_blocks * it.f_frsize))
+}
+
 /// Starts the thread.
 pub(crate) fn start(
-    data_dir: PathBuf,
+    data_dir: &Path,
+    volumes: Arc<Volumes>,
     live: Published<Live>,
     board: Option<Arc<Board>>,
     reserve: DiskReserve,
 ) -> std::io::Result<()> {
-    let mut logged = Vec::new();
+    let (mut logged, root) = (Vec::new(), OwnedFd::from(std::fs::File::open(data_dir)?));
     let run = move || loop {
         let (certificates, now) = (certificates(&live.newest()), UnixTime::now().as_secs());
         let warnings = Vec::from_iter(certificates.iter().filter_map(|it| expiry_warning(*it, now)));
@@ -54,10 +62,17 @@ pub(crate) fn start(
         }
         logged = warnings;
         board.iter().for_each(|board| board.conditions().certificates.clone_from(&certificates));
-        let space = rustix::fs::statvfs(&data_dir).ok();
-        let space = space.map(|it| (it.f_bavail * it.f_frsize, it.f_blocks * it.f_frsize));
-        board.iter().for_each(|board| board.conditions().space = space);
-        let is_near = space.is_some_and(|(free_bytes, size_bytes)| reserve.follow(free_bytes, size_bytes));
+        if let Some(board) = &board {
+            // No lock is held while a file system may hang.
+            let of_volumes = volumes
+                .all()
+                .filter_map(|it| space(&it.dir).map(|(free, size)| (it.path.clone(), free, size)));
+            let (of_data, of_volumes) = (space(&root), of_volumes.collect());
+            let mut conditions = board.conditions();
+            (conditions.space, conditions.volumes) = (of_data, of_volumes);
+        }
+        let of_tables: Option<Vec<_>> = volumes.table_file_systems(&root).map(space).collect();
+        let is_near = of_tables.is_some_and(|spaces| reserve.follow(&spaces));
         std::thread::sleep(if is_near { SHORT_INTERVAL } else { INTERVAL });
     };
     std::thread::Builder::new().name("monitor".to_owned()).spawn::<_, ()>(run).map(drop)

@@ -3,6 +3,7 @@
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use pinion_cluster::cluster::Advertising;
 use pinion_cluster::cluster::peers::Neighbours;
@@ -13,11 +14,9 @@ use pinion_command::protocol::card::Card;
 use pinion_host::allocator;
 use pinion_host::config::{ClientRules, Config, ConfigError, Live, Nodes, Notifications, TlsRules};
 use pinion_host::host::linux::{Cores, Doors, HostOptions, Opening, Plan, StartError, Way, choose_backend};
-use pinion_host::host::{Machine, Now, Tsc, text_file};
+use pinion_host::host::{Tsc, text_file};
 use pinion_host::observe::board::Board;
 use pinion_host::observe::logging::{Logs, NODE};
-use pinion_host::observe::storage;
-use pinion_host::{Inbox, Outbox};
 use pinion_lsm::{Cache, Engine};
 use pinion_shard::clock::Word;
 use pinion_shard::layout::{self, Founding, Layout, Wanted};
@@ -26,10 +25,10 @@ use pinion_shard::members::{Level, Register};
 use pinion_shard::{CATALOG_GROUP, ClusterId, GroupId, Groups, NodeId, OpenError, Standing, rehome};
 use pinion_turn::turn::reporter::Reporter;
 use pinion_turn::turn::{Core, Settings};
-use pinion_wal::Mono;
 use pinion_wal::collect::CollectTree as _;
 use pinion_wal::crypto::Keys;
 use pinion_wal::disk::direct::DirectDisk;
+use pinion_wal::disk::volumes::Volumes;
 use pinion_wal::disk::{Disk, SyncTimes, block_on};
 use pinion_wal::task::Tasks;
 use rustix::rand::{GetRandomFlags, getrandom};
@@ -40,20 +39,16 @@ use super::calls::Caller;
 use super::disk_reserve::DiskReserve;
 use super::doors::Entrance;
 use super::limits::fit_clients;
+use super::served::Served;
 use super::shared_users::{self, SharedUsers};
-use super::troubles::{Seen, Troubles};
 use super::watch::watch_with;
 use super::{
     Directory, Load, NodeError, Reload, Supervisor, acl_file, doors, founding, joining, key_file,
-    make_room_for, reload, report_panics,
+    make_room_for, reload, report_panics, volumes,
 };
 use crate::admin::http::Port;
 use crate::signal::{Asked, StopSignals};
 
-/// A member that has restarted waits so many milliseconds for the leaders of its groups before it lets clients in without them.
-const LEADERS_AWAITED_MS: u64 = 5_000;
-/// The same for the import of its users.
-const USERS_AWAITED_MS: u64 = 2_000;
 /// Of the memtable budget of a core, one memtable is sealed at this part, so that several can be on their way to disk.
 const MEMTABLE_SEAL_PART: usize = 4;
 
@@ -143,6 +138,7 @@ fn serve(
     let ledger = if tls.identity.is_some() { ledger.with_tls() } else { ledger };
     let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger }.with_program();
     say(&format!("memory: {} MiB ({ledger})", config.memory_bytes >> 20));
+    let mut opened = open_volumes(config, &directory, say)?;
     let stored = stored_layout(&directory)?;
     let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
     if (joins || stored.is_some()) && config.nodes.as_ref().is_some_and(|nodes| !nodes.placement.is_empty()) {
@@ -162,12 +158,13 @@ fn serve(
     if founds && config.nodes.is_some() {
         shared_users::mark_new_cluster(directory.path(), &user_files)?;
     }
-    let layout = lay_out(config, (&directory, &keys), &ledger, founding, groups, say)?;
+    let layout = lay_out(config, (&directory, &opened.volumes, &keys), &ledger, founding, groups, say)?;
     founding::forget_identity(directory.path())?;
     let mut node = Node {
         register: Arc::new(Register::new(layout.first_members())),
         layout,
         is_new,
+        volumes: opened.volumes.clone(),
         board: admin
             .is_some()
             .then(|| Arc::new(Board::new(config.cpus.len()).with_metrics(gateways.registry()))),
@@ -196,7 +193,7 @@ fn serve(
     let (layout, cores) = (node.layout.clone(), config.cpus.len());
     let (vitals, live) = (node.settings.vitals.clone(), node.settings.live.clone());
     let users = node.settings.users.clone();
-    let memory = node.settings.usage.share();
+    let (memory, healthy_cores) = (node.settings.usage.share(), node.healthy_cores.clone());
     let reserve = DiskReserve { bytes: config.disk_reserve_bytes(), memory, register: register.clone() };
     let plan = Plan {
         cpus: config.cpus.clone(),
@@ -219,7 +216,7 @@ fn serve(
         }
         started => started.map_err(|error| NodeError::Start(error.to_string()))?,
     };
-    super::monitor::start(directory.path().to_owned(), live.clone(), board.clone(), reserve)
+    super::monitor::start(directory.path(), opened.volumes.clone(), live.clone(), board.clone(), reserve)
         .map_err(|cause| NodeError::System { what: "cannot start the monitoring thread", cause })?;
     if let (Some(admin), Some(board)) = (admin, board) {
         let address = admin.address();
@@ -240,6 +237,14 @@ fn serve(
     let mut upkeep = || {
         address_book.iter_mut().for_each(AddressBook::update);
         shared_users.update_marker();
+        if healthy_cores.load(Ordering::Relaxed) == cores
+            || pinion_wal::planted::is("orphans-removed-at-once")
+        {
+            let count = opened.remove_orphans();
+            if count > 0 {
+                info!(target: NODE, "removed {count} unused files from table-dirs and wal-dirs");
+            }
+        }
     };
     upkeep();
     if names.len() > 1 {
@@ -262,6 +267,19 @@ fn serve(
     drop(socket_file);
     say("stopped");
     Ok(())
+}
+
+fn open_volumes(
+    config: &Config,
+    directory: &Directory,
+    say: &mut dyn FnMut(&str),
+) -> Result<volumes::Opened, NodeError> {
+    let [tables, logs] = ["table-dirs", "wal-dirs"].map(|setting| config.directories(setting));
+    let opened = volumes::open(directory.path(), &tables, &logs).map_err(NodeError::Start)?;
+    if opened.moved_segments > 0 {
+        say(&format!("moved {} log segments, because wal-dirs has changed", opened.moved_segments));
+    }
+    Ok(opened)
 }
 
 /// Why a core cannot be opened.
@@ -289,121 +307,6 @@ enum CoreError {
     Stalled,
 }
 
-/// A core whose clients come when its groups serve.
-struct Served {
-    core: Core<Groups>,
-    /// How many groups were told to have halted.
-    told: usize,
-    /// What clients went through that was told.
-    troubles: Troubles,
-    /// Who answers the admin port, if there is one.
-    reporter: Option<Reporter>,
-    /// Whether the node is new: then clients wait until it has everything (M5).
-    is_new: bool,
-    /// Since when leaders are all that it waits for.
-    leaderless_since: Option<Mono>,
-    /// Whether clients may come.
-    is_open: bool,
-    /// Until then, clients also wait for the cluster's users and the import of this node's files.
-    users_awaited_until: Option<Mono>,
-    /// Whether some group has not served since the start.
-    is_starting: bool,
-}
-
-impl Served {
-    /// Looks whether clients may come. Groups without a majority must not keep them from the others, nor operators from asking why.
-    fn go_on_starting(&mut self, now: Mono) {
-        let groups = self.core.owner();
-        self.is_starting = !groups.is_ready();
-        let accounts = &groups.register().accounts;
-        if !self.is_starting && accounts.version() > 0 && accounts.has_import() {
-            // An operator who has changed a password expects it to work at once.
-            self.is_starting =
-                now < *self.users_awaited_until.get_or_insert(now.plus_millis(USERS_AWAITED_MS));
-        }
-        self.is_open |= !self.is_starting;
-        if self.is_open || self.is_new {
-            return;
-        }
-        let Some((first, count)) = groups.leaderless() else {
-            self.leaderless_since = None;
-            return;
-        };
-        self.is_open = now >= self.leaderless_since.get_or_insert(now).plus_millis(LEADERS_AWAITED_MS);
-        if self.is_open {
-            warn!(
-                target: NODE,
-                "{count} groups have no known leader, such as {first}. They answer TRYAGAIN or CLUSTERDOWN until a \
-                 majority of their nodes is back. `pinionctl cluster status` shows which nodes are \
-                 missing"
-            );
-        }
-    }
-
-    /// Tells of damage that was found in tables.
-    fn tell_damages(&self) {
-        for damage in self.core.owner().engine().take_damages() {
-            error!(target: NODE, "{}", storage::tell(&damage));
-        }
-    }
-
-    /// Tells of groups that have halted while they served.
-    fn tell(&mut self) {
-        let groups = self.core.owner();
-        for &id in &groups.halted()[self.told..] {
-            if let Some(Standing::Halted(why)) = groups.standing(id) {
-                refuses(id, why);
-            }
-        }
-        self.told = groups.halted().len();
-    }
-}
-
-impl Machine for Served {
-    fn turn(&mut self, now: Now, inbox: &mut Inbox, outbox: &mut Outbox) {
-        self.core.turn(now, inbox, outbox);
-        if self.is_starting {
-            self.go_on_starting(now.mono);
-            if self.is_starting && self.users_awaited_until.is_some() {
-                outbox.wake_at(now.mono.plus_millis(5));
-            }
-        }
-        if self.core.owner().halted().len() > self.told {
-            self.tell();
-        }
-        self.tell_damages();
-        for line in self.core.owner_mut().take_remarks() {
-            warn!(target: NODE, "{line}");
-        }
-        for line in self.core.take_told().into_iter().chain(self.core.owner_mut().take_decisions()) {
-            info!(target: NODE, "{line}");
-        }
-        let counted = self.core.counted();
-        self.troubles.tell(Seen {
-            clients_cut: counted.clients_cut,
-            inputs_refused: counted.inputs_refused,
-            replies_refused: counted.replies_refused,
-        });
-        self.troubles.tell_outages(self.core.owner(), self.is_open, now.mono);
-        if let Some(reporter) = &mut self.reporter {
-            reporter.after_turn(&self.core, self.is_starting, now.mono, outbox);
-        }
-    }
-
-    fn background(&mut self, outbox: &mut Outbox) {
-        self.core.background(outbox);
-        self.tell_damages();
-    }
-
-    fn is_ready(&self) -> bool {
-        self.is_open
-    }
-}
-
-fn refuses(id: GroupId, why: &str) {
-    error!(target: NODE, "group {id} refuses to serve: {why}");
-}
-
 /// What every core of a node is opened with.
 struct Node {
     layout: Layout,
@@ -427,6 +330,9 @@ struct Node {
     blob_bytes_min: u64,
     /// Where the admin port asks; `None`: there is none.
     board: Option<Arc<Board>>,
+    volumes: Arc<Volumes>,
+    /// Counts the cores whose groups have all begun to serve, without damage.
+    healthy_cores: Arc<AtomicUsize>,
 }
 
 impl Node {
@@ -489,6 +395,8 @@ impl Node {
             apply_parallelism: config.apply_parallelism,
             blob_bytes_min: config.blob_bytes_min,
             board: None,
+            volumes: Arc::default(),
+            healthy_cores: Arc::default(),
         })
     }
 
@@ -496,6 +404,7 @@ impl Node {
     fn open(&self, opening: Opening<'_>) -> Result<Served, CoreError> {
         allocator::keep_recent_blocks();
         let Opening { core, host, disk } = opening;
+        host.use_volumes(self.volumes.clone());
         let ticks = host.ticks();
         let mut tasks = Tasks::new(ticks.clone());
         let spawner = tasks.spawner();
@@ -547,30 +456,14 @@ impl Node {
         if is_alone && is_catalog_lost && accounts.is_expected() && accounts.version() == 0 {
             return Err(CoreError::Users);
         }
-        for id in groups.ids() {
-            if let Some(Standing::Damaged(why) | Standing::Halted(why)) = groups.standing(id) {
-                refuses(id, why);
-            }
-        }
         let mut settings =
             Settings { core, node: self.layout.node, started: now.mono, ..self.settings.clone() };
         if let Some(advertising) = &mut settings.cluster {
             advertising.cluster = self.layout.cluster;
         }
-        let told = groups.halted().len();
         let reporter = self.board.clone().map(|board| Reporter::new(board, usize::from(core.0)));
         let core = Core::over(Rc::new(settings), groups, tasks, ticks).timing_syncs(times);
-        Ok(Served {
-            core,
-            told,
-            troubles: Troubles::default(),
-            reporter,
-            is_new: self.is_new,
-            leaderless_since: None,
-            users_awaited_until: None,
-            is_open: false,
-            is_starting: true,
-        })
+        Ok(Served::new(core, reporter, self.is_new, self.healthy_cores.clone()))
     }
 }
 
@@ -707,7 +600,7 @@ fn founding(
 /// there are.
 fn lay_out(
     config: &Config,
-    (directory, keys): (&Directory, &Keys),
+    (directory, volumes, keys): (&Directory, &Arc<Volumes>, &Keys),
     ledger: &Ledger,
     founding: Founding,
     groups_wanted: Option<u32>,
@@ -715,7 +608,7 @@ fn lay_out(
 ) -> Result<Layout, NodeError> {
     let wanted = Wanted { cores: count_of(config), groups: groups_wanted, founding };
     let disk = Disk::new().with_keys(keys.clone());
-    let mut driver = DirectDisk::new(directory.path())?;
+    let mut driver = DirectDisk::new(directory.path())?.with_volumes(volumes.clone());
     let layout = block_on(&disk, &mut driver, None, layout::open(&disk, &wanted))?;
     let [proposals, buffers, memtables] =
         [Use::Proposals, Use::LogBuffers, Use::Memtables].map(|of| ledger.bytes_per_core(of));
@@ -758,7 +651,7 @@ fn count_of(config: &Config) -> u16 {
     u16::try_from(config.cpus.len()).unwrap_or(u16::MAX)
 }
 
-fn random_number() -> Result<u64, NodeError> {
+pub(super) fn random_number() -> Result<u64, NodeError> {
     Ok(u64::from_ne_bytes(random()?))
 }
 

@@ -30,6 +30,9 @@ pub struct Options {
     /// New or empty directory for the server. With a key file, it is encrypted too
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+    /// Empty directories on further disks, separated by commas, which share the tables
+    #[arg(long, value_name = "DIRS", value_delimiter = ',')]
+    table_dirs: Vec<PathBuf>,
     /// Restore the last point at or before this time, such as 2030-01-31T12:00:00Z. Default: the newest
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<i64>,
@@ -136,8 +139,11 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     crate::offline::raise_file_limit();
     let data_key = || random().expect("the kernel has just given random bytes");
     let keys = repository.keys.clone().map(|ring| Keys::new(ring, data_key));
+    let volumes =
+        pinion_core::node::volumes::open(dir, &options.table_dirs, &[]).map_err(|why| stopped(&why))?.volumes;
+    let table_dirs = Vec::from_iter(volumes.tables().iter().map(|volume| volume.path.as_str())).join(",");
     let (mut disk, settings) = (
-        DirectDisk::new(dir).map_err(|error| stopped(&error))?,
+        DirectDisk::new(dir).map_err(|error| stopped(&error))?.with_volumes(volumes),
         crate::recover::settings(&[], keys.unwrap_or_default()),
     );
     let mut restore =
@@ -166,9 +172,10 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     restore.finish(total, point.cut()).map_err(|error| stopped(&error))?;
     std::fs::remove_file(dir.join(MARKER)).map_err(unwritable)?;
     Ok(format!(
-        "restored the state of {} from {} of backups into {groups} groups. Start the server with its users:\n  pinion --data-dir {shown} --aclfile {}{}",
+        "restored the state of {} from {} of backups into {groups} groups. Start the server with its users:\n  pinion --data-dir {shown}{} --aclfile {}{}",
         name.time(),
         size(layers.iter().map(|layer| layer.bytes).sum()),
+        if table_dirs.is_empty() { table_dirs } else { format!(" --table-dirs {table_dirs}") },
         dir.join(USERS).display(),
         options
             .access

@@ -24,15 +24,14 @@ fn catalog_at(site: &Site, node: usize) -> Option<(Client, Catalog)> {
 }
 
 /// The request may be refused or lost.
-fn request_any(site: &Site, rng: &mut fastrand::Rng) -> Option<()> {
-    let (mut client, catalog) = catalog_at(site, rng.usize(..site.servers.len()))?;
+pub(crate) fn request_any(client: &mut Client, catalog: &Catalog, rng: &mut fastrand::Rng) -> Option<()> {
     let ranges = catalog.ranges();
     let request = if rng.usize(1..=RANGES_MAX) >= ranges.len() {
         Request::Split { slot: rng.u16(1..SLOT_COUNT) }
     } else {
         Request::Merge { slot: rng.choice(&ranges[1..])?.1.slots.start, keeps_upper: rng.bool() }
     };
-    send(&mut client, &catalog, &request).ok().map(drop)
+    send(client, catalog, &request).ok().map(drop)
 }
 
 /// Runs `work` while ranges change. The cluster must be healthy when `work` returns. Returns the
@@ -50,7 +49,9 @@ pub(super) fn beside<T>(
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
                 std::thread::sleep(Duration::from_millis(rng.u64(..PAUSE_MS_MAX)));
-                request_any(site, &mut rng);
+                if let Some((mut client, catalog)) = catalog_at(site, rng.usize(..site.servers.len())) {
+                    request_any(&mut client, &catalog, &mut rng);
+                }
             }
         });
         super::stop_after(&is_over, work)

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use pinion_wal::disk::sim::{Image, Kind, Node};
+use pinion_wal::disk::sim::{Image, Kind, Node, ROOT};
 use pinion_wal::disk::{BLOCK_BYTES, Cause};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::OFlags;
@@ -40,6 +40,9 @@ pub const DEVICE: &str = "/dev/fuse";
 
 /// Blocks that the disk says it has: more than any run writes.
 const BLOCKS: u64 = (64 << 30) / BLOCK_BYTES as u64;
+
+/// The image has no symbolic links. One is stored as a block that has these bytes, and then its target.
+const LINK: &[u8] = b"\0symbolic link\0";
 
 /// A disk that has power.
 #[derive(Debug)]
@@ -183,7 +186,7 @@ impl Serving {
             _ => 0,
         };
         let needs_space = match ask {
-            Ask::MakeDir(_) | Ask::Create(_) => true,
+            Ask::MakeDir(_) | Ask::Create(_) | Ask::Symlink { .. } => true,
             Ask::Write { offset, data, .. } => offset + data.len() as u64 > size,
             Ask::Reserve { bytes } => *bytes > size,
             _ => false,
@@ -210,6 +213,14 @@ impl Serving {
                 *self.open.entry(made).or_default() += 1;
                 return Ok(Answer::entry(attributes(image, made)?).opened());
             }
+            Ask::Symlink { name, target } => {
+                let (made, mut block) = (image.create_in(node, name)?, [LINK, target.as_bytes()].concat());
+                block.resize(BLOCK_BYTES, 0);
+                // A journaling file system stores the target together with the name.
+                image.write_node(made, 0, &block, true);
+                return Ok(Answer::entry(attributes(image, made)?));
+            }
+            Ask::ReadLink => return link_target(image, node).map(Answer::bytes).ok_or(errno(Errno::STALE)),
             Ask::Remove(name) => image.unlink_in(node, name)?,
             Ask::Rename { name, dir, new } => image.rename_in((node, name), (of_kernel(dir), new), false)?,
             Ask::Link { file, name } => {
@@ -300,7 +311,27 @@ fn attributes(image: &Image, node: Node) -> Result<Attributes, Cause> {
         Kind::File { bytes } => Some(bytes),
         Kind::Directory => None,
     };
-    Ok(Attributes { node: node.0 + 1, bytes })
+    Ok(match bytes.and_then(|_| link_target(image, node)) {
+        Some(target) => Attributes {
+            node: node.0 + 1,
+            bytes: Some(target.len() as u64),
+            link_names: Some(count_names(image, ROOT, node)),
+        },
+        None => Attributes { node: node.0 + 1, bytes, link_names: None },
+    })
+}
+
+fn link_target(image: &Image, node: Node) -> Option<Vec<u8>> {
+    let mut block = [0; BLOCK_BYTES];
+    (image.kind(node)? == Kind::File { bytes: BLOCK_BYTES as u64 })
+        .then(|| image.read_node(node, 0, &mut block))?;
+    Some(block.strip_prefix(LINK)?.iter().copied().take_while(|&byte| byte != 0).collect())
+}
+
+/// The names of `node` in `dir` and below it.
+fn count_names(image: &Image, dir: Node, node: Node) -> u32 {
+    let children = image.children(dir).into_iter().flatten();
+    children.map(|(_, child)| u32::from(child == node) + count_names(image, child, node)).sum()
 }
 
 fn list(image: &Image, node: Node, from: u64, len: usize) -> Result<Answer, Cause> {
@@ -320,7 +351,7 @@ fn errno(errno: Errno) -> Cause {
 
 #[cfg(test)]
 mod tests {
-    use pinion_wal::disk::sim::{Pattern, ROOT};
+    use pinion_wal::disk::sim::Pattern;
 
     use super::*;
 

@@ -47,6 +47,13 @@ pub enum Ask<'a> {
     MakeDir(&'a str),
     /// A new file, opened.
     Create(&'a str),
+    /// A new symbolic link.
+    Symlink {
+        name: &'a str,
+        target: &'a str,
+    },
+    /// What a symbolic link points to.
+    ReadLink,
     /// A name is to go.
     Remove(&'a str),
     /// A name in the node's directory is to change, into one in another.
@@ -123,6 +130,8 @@ fn parse_ask(operation: u32, args: &[u8]) -> Option<Ask<'_>> {
         2 | 36 | 42 => Ask::Silent,
         3 => Ask::Describe,
         4 => Ask::Change((u32_at(args, 0)? & WITH_SIZE != 0).then_some(u64_at(args, 16)?)),
+        5 => Ask::ReadLink,
+        6 => Ask::Symlink { name: name(args)?.0, target: name(name(args)?.1)?.0 },
         9 => Ask::MakeDir(name(args.get(8..)?)?.0),
         // UNLINK, RMDIR
         10 | 11 => Ask::Remove(name(args)?.0),
@@ -179,6 +188,8 @@ pub struct Attributes {
     pub node: u64,
     /// Its size; `None` is a directory.
     pub bytes: Option<u64>,
+    /// For a symbolic link, the number of its names.
+    pub link_names: Option<u32>,
 }
 
 /// A result in the making. Names and attributes are told with no time for which they may be kept: a power failure changes
@@ -225,12 +236,16 @@ impl Answer {
         answer
     }
 
-    fn attributes(&mut self, Attributes { node, bytes }: Attributes) {
+    fn attributes(&mut self, Attributes { node, bytes, link_names }: Attributes) {
         let size = bytes.unwrap_or(4096);
         self.u64s(&[node, size, size.div_ceil(512), 0, 0, 0]);
-        let mode = if bytes.is_some() { 0o100_644 } else { 0o40_755 };
+        let mode = match (link_names, bytes) {
+            (Some(_), _) => 0o120_777,
+            (None, Some(_)) => 0o100_644,
+            (None, None) => 0o40_755,
+        };
         // Times in nanoseconds; mode, links, owner, group, device, block size, flags.
-        self.u32s(&[0, 0, 0, mode, 1, 0, 0, 0, 4096, 0]);
+        self.u32s(&[0, 0, 0, mode, link_names.unwrap_or(1), 0, 0, 0, 4096, 0]);
     }
 
     /// The answer to [`Ask::Describe`] and [`Ask::Change`].
@@ -287,7 +302,13 @@ impl Answer {
         let fits = end <= len;
         if fits {
             self.u64s(&[of.node, next]);
-            let kind = if of.bytes.is_some() { 8 } else { 4 };
+            let kind = if of.link_names.is_some() {
+                10
+            } else if of.bytes.is_some() {
+                8
+            } else {
+                4
+            };
             self.u32s(&[u32::try_from(name.len()).expect("names are short"), kind]);
             self.0.extend_from_slice(name.as_bytes());
             self.0.resize(end, 0);
@@ -335,7 +356,7 @@ mod tests {
     #[test]
     fn names_are_listed_as_long_as_there_is_room() {
         let mut answer = Answer::default();
-        let file = Attributes { node: 7, bytes: Some(0) };
+        let file = Attributes { node: 7, bytes: Some(0), link_names: None };
         assert!(answer.name("first", file, 1, 64));
         assert!(answer.name("second", file, 2, 64));
         assert!(!answer.name("third", file, 3, 64));

@@ -12,6 +12,7 @@ pub mod disk;
 mod fuse;
 
 use std::fmt;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -19,7 +20,8 @@ use clap::Args;
 use pinion_wal::disk::sim::{Image, PATTERNS};
 
 use crate::process::Running;
-use crate::torture::{self, Ground, Load};
+use crate::torture::setup::disk_arguments;
+use crate::torture::{self, Ground, Load, Setup};
 use disk::{DEVICE, Dark, Disk};
 
 /// What the server may use when nothing else is said: the disk lies in memory, and a log is as large as memory allows.
@@ -62,6 +64,14 @@ impl fmt::Display for Report {
 /// # Errors
 /// A sentence that says which promise was broken in which life, or why the run could not go on.
 pub fn run(options: &Options) -> Result<Report, String> {
+    run_with(options, &Setup::default())
+}
+
+/// Like [`run`]. Each disk loses its own part of what was not synced.
+///
+/// # Errors
+/// Those of [`run`].
+pub fn run_with(options: &Options, setup: &Setup) -> Result<Report, String> {
     let output = options
         .output
         .clone()
@@ -70,8 +80,11 @@ pub fn run(options: &Options) -> Result<Report, String> {
     if load.server_arguments.is_empty() {
         load.server_arguments = MEMORY.map(str::to_owned).to_vec();
     }
-    let mut bench = Bench::new(&output, load.seed)?;
-    let torture = torture::run_on(&mut bench, options.cuts, &load).map_err(|what| bench.keep(&what))?;
+    let mut bench = Bench::new(&output, load.seed, setup.disks.into())?;
+    load.server_arguments
+        .extend(disk_arguments(&Vec::from_iter((1..bench.found.len()).map(|disk| bench.mount_point(disk)))));
+    let torture =
+        torture::repeat(&mut bench, options.cuts, &load, setup).map_err(|what| bench.keep(&what))?;
     if bench.cuts_with_loss == 0 {
         return Err("everything was synced at every cut: the load proves nothing".into());
     }
@@ -79,20 +92,20 @@ pub fn run(options: &Options) -> Result<Report, String> {
     Ok(Report { torture, cuts_with_loss: bench.cuts_with_loss, unsynced: bench.unsynced })
 }
 
-/// A disk whose power can be cut, between two lives or under one.
+/// Disks whose power can be cut, between two lives or under one. The first holds the data directory.
 struct Bench {
     output: PathBuf,
     rng: fastrand::Rng,
-    /// What the life under way, or the next one, found.
-    found: Image,
-    /// While a server may use it.
-    disk: Option<Disk>,
+    /// What the life under way, or the next one, found on each disk.
+    found: Vec<Image>,
+    /// While a server may use them.
+    disks: Vec<Disk>,
     cuts_with_loss: u32,
     unsynced: usize,
 }
 
 impl Bench {
-    fn new(output: &Path, seed: u64) -> Result<Self, String> {
+    fn new(output: &Path, seed: u64, disks: usize) -> Result<Self, String> {
         if std::fs::read_dir(output).is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(format!("{} is not empty: give a directory of its own", output.display()));
         }
@@ -100,50 +113,69 @@ impl Bench {
         Ok(Self {
             output: output.to_owned(),
             rng: fastrand::Rng::with_seed(seed),
-            found: Image::default(),
-            disk: None,
+            found: vec![Image::default(); disks],
+            disks: Vec::new(),
             cuts_with_loss: 0,
             unsynced: 0,
         })
     }
 
-    /// What was not synced is lost, by the next pattern and seed.
-    fn lose(&mut self, mut image: Image) {
-        let unsynced = image.unsynced();
-        self.cuts_with_loss += u32::from(unsynced > 0);
-        self.unsynced += unsynced;
-        let pattern = *self.rng.choice(&PATTERNS).expect("there are patterns");
-        image.lose_power(pattern, self.rng.u64(..));
-        self.found = image;
+    /// A symbolic link to the root of a disk, whose own path differs in each life.
+    fn mount_point(&self, disk: usize) -> PathBuf {
+        self.output.join(format!("mount-{}", disk + 1))
     }
 
-    /// Writes down what the last life found on the disk; answers `what` happened, with the place.
+    /// Cuts the power, and loses what was not synced, by the next patterns and seeds. `end` gets the devices to drop.
+    fn cut<T>(&mut self, end: impl FnOnce(Vec<File>) -> T) -> T {
+        let cut =
+            self.disks.drain(..).map(Disk::cut).map(|Dark { image, device, root }| (image, device, root));
+        let (images, devices, _roots): (Vec<_>, Vec<_>, Vec<_>) = cut.collect();
+        let ended = end(devices);
+        self.found = images;
+        let unsynced: usize = self.found.iter().map(Image::unsynced).sum();
+        self.cuts_with_loss += u32::from(unsynced > 0);
+        self.unsynced += unsynced;
+        for image in &mut self.found {
+            let pattern = *self.rng.choice(&PATTERNS).expect("there are patterns");
+            image.lose_power(pattern, self.rng.u64(..));
+        }
+        ended
+    }
+
+    /// Writes down what the last life found on the disks; answers `what` happened, with the place.
     fn keep(&self, what: &str) -> String {
-        let dir = self.output.join("disk");
-        let kept = self.found.paths().into_iter().try_for_each(|(path, _)| {
-            let file = dir.join(&path);
-            std::fs::create_dir_all(file.parent().unwrap_or(&dir))?;
-            std::fs::write(file, self.found.contents(&path).unwrap_or_default())
+        let kept = self.found.iter().enumerate().try_for_each(|(disk, image)| {
+            let dir =
+                self.output.join(if disk == 0 { "disk".to_owned() } else { format!("disk-{}", disk + 1) });
+            image.paths().into_iter().try_for_each(|(path, _)| {
+                let file = dir.join(&path);
+                std::fs::create_dir_all(file.parent().unwrap_or(&dir))?;
+                std::fs::write(file, image.contents(&path).unwrap_or_default())
+            })
         });
+        let output = self.output.display();
         match kept {
-            Ok(()) => format!(
-                "{what}; the log of the server, and the disk as its last life found it: {}",
-                self.output.display()
-            ),
-            Err(error) => format!("{what}; the disk could not be kept in {}: {error}", dir.display()),
+            Ok(()) => {
+                format!("{what}; the log of the server, and the disk as its last life found it: {output}")
+            }
+            Err(error) => format!("{what}; the disk could not be kept in {output}: {error}"),
         }
     }
 }
 
 impl Ground for Bench {
     fn prepare(&mut self) -> Result<PathBuf, String> {
-        let disk = Disk::serve(self.found.clone()).map_err(|error| {
-            format!("no file system of ours can be mounted (it takes root and {DEVICE}): {error}")
-        })?;
+        for (number, image) in self.found.iter().enumerate() {
+            let disk = Disk::serve(image.clone()).map_err(|error| {
+                format!("no file system of ours can be mounted (it takes root and {DEVICE}): {error}")
+            })?;
+            let link = self.mount_point(number);
+            let _ = std::fs::remove_file(&link);
+            std::os::unix::fs::symlink(disk.path(), &link).map_err(|e| format!("{}: {e}", link.display()))?;
+            self.disks.push(disk);
+        }
         // A directory that the server has to make.
-        let data_dir = disk.path().join("data");
-        self.disk = Some(disk);
-        Ok(data_dir)
+        Ok(self.mount_point(0).join("data"))
     }
 
     fn log(&self) -> PathBuf {
@@ -151,15 +183,10 @@ impl Ground for Bench {
     }
 
     fn kill(&mut self, running: Running) -> io::Result<()> {
-        let Dark { image, device, root } = self.disk.take().expect("a server runs on it").cut();
-        let ended = running.kill_and(|| drop(device));
-        drop(root);
-        self.lose(image);
-        ended
+        self.cut(|devices| running.kill_and(|| drop(devices)))
     }
 
     fn rest(&mut self) {
-        let dark = self.disk.take().expect("a server ran on it").cut();
-        self.lose(dark.image);
+        self.cut(drop);
     }
 }

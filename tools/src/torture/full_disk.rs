@@ -15,9 +15,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
+use super::setup::{HandOvers, disk_arguments};
 use super::small_disk::SmallDisk;
 use super::writer::{Ended, PATIENCE, Writer};
-use super::{Load, START_PATIENCE, STOP_PATIENCE};
+use super::{Load, START_PATIENCE, STOP_PATIENCE, Setup};
 use crate::client::{Client, Value};
 use crate::process::{Running, Server, free_port, sibling_program};
 
@@ -31,6 +32,8 @@ const NOTICE_PATIENCE: Duration = Duration::from_secs(120);
 /// These are more than a segment holds, and take longer than the log waits before it asks a full disk again.
 const IN_A_ROW: u32 = 256;
 const PAUSE: Duration = Duration::from_millis(8);
+/// The longest pause between two splits or merges. Each delays the writes that fill the disk.
+const RANGE_PAUSE_MS: u64 = 2_000;
 /// How long a full disk is used.
 const USED: Duration = Duration::from_millis(500);
 /// What the server may use when nothing else is said: with little memory it goes to the disk soon.
@@ -63,16 +66,17 @@ pub struct Report {
     no_space: u64,
     /// The longest time for which writes were refused after there was room.
     recovery_max: Duration,
+    hand_overs: HandOvers,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { rounds, acknowledged, reads, no_space, recovery_max } = self;
+        let Self { rounds, acknowledged, reads, no_space, recovery_max, hand_overs } = self;
         let recovery_ms_max = recovery_max.as_millis();
         write!(
             f,
             "rounds={rounds} acknowledged={acknowledged} refused_for_space={no_space} reads={reads} \
-             recovery_ms_max={recovery_ms_max} lost=0"
+             recovery_ms_max={recovery_ms_max} lost=0{hand_overs}"
         )
     }
 }
@@ -82,14 +86,24 @@ impl fmt::Display for Report {
 /// # Errors
 /// A sentence that says which promise was broken in which round, or why the run could not go on.
 pub fn run(options: &Options) -> Result<Report, String> {
+    run_with(options, &Setup::default())
+}
+
+/// Like [`run`]. All disks are filled together.
+///
+/// # Errors
+/// Those of [`run`].
+pub fn run_with(options: &Options, setup: &Setup) -> Result<Report, String> {
     let output = options
         .output
         .clone()
         .unwrap_or_else(|| std::env::temp_dir().join(format!("pinion-full-disk-{}", std::process::id())));
     std::fs::create_dir_all(&output).map_err(|e| format!("{}: {e}", output.display()))?;
-    let disk = SmallDisk::make(&output, options.disk_mib << 20)
+    let disks = (0..setup.disks).map(|_| SmallDisk::make(&output, options.disk_mib << 20));
+    let disks = disks
+        .collect::<Result<_, _>>()
         .map_err(|e| format!("no small file system can be made (it takes root and loop devices): {e}"))?;
-    let mut run = Run::new(disk, &options.load, output.join("server.log"));
+    let mut run = Run::new(disks, &options.load, setup, output.join("server.log"));
     for round in 1..=options.rounds {
         let outcome = run.fill_up().and_then(|()| run.make_room(false)).and_then(|()| run.make_room(true));
         outcome.map_err(|what| format!("round {round}: {what}; log of the server: {}", run.log.display()))?;
@@ -103,13 +117,16 @@ pub fn run(options: &Options) -> Result<Report, String> {
     if run.report.no_space == 0 {
         return Err("the writers never met a full disk: the load proves nothing".into());
     }
+    run.report.hand_overs.check(setup)?;
     std::fs::remove_dir_all(&output).map_err(|e| format!("{}: {e}", output.display()))?;
     Ok(run.report)
 }
 
 struct Run<'a> {
-    disk: SmallDisk,
+    /// The first holds the data directory.
+    disks: Vec<SmallDisk>,
     load: &'a Load,
+    setup: &'a Setup,
     log: PathBuf,
     port: u16,
     writers: Vec<Writer>,
@@ -118,9 +135,18 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn new(disk: SmallDisk, load: &'a Load, log: PathBuf) -> Self {
+    fn new(disks: Vec<SmallDisk>, load: &'a Load, setup: &'a Setup, log: PathBuf) -> Self {
         let writers = (0..load.writers).map(|number| Writer::new(number, load.seed)).collect();
-        Self { disk, load, log, port: 0, writers, filling: Filling::default(), report: Report::default() }
+        Self {
+            disks,
+            load,
+            setup,
+            log,
+            port: 0,
+            writers,
+            filling: Filling::default(),
+            report: Report::default(),
+        }
     }
 
     /// Starts the server, which must serve everything that was acknowledged.
@@ -134,9 +160,14 @@ impl<'a> Run<'a> {
         if !arguments.iter().any(|argument| argument.starts_with("--disk-reserve")) {
             arguments.push("--disk-reserve=0".to_owned());
         }
+        let dirs = Vec::from_iter(self.disks.iter().map(|disk| disk.path().join("data")));
+        for dir in &dirs[1..] {
+            std::fs::create_dir_all(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+        }
+        arguments.extend(disk_arguments(&dirs[1..]));
         let server = Server {
             program: self.load.server.clone().unwrap_or_else(|| sibling_program("pinion")),
-            data_dir: self.disk.path().join("data"),
+            data_dir: dirs[0].clone(),
             port: self.port,
             arguments,
         };
@@ -149,16 +180,19 @@ impl<'a> Run<'a> {
             writer.verify(&mut client).map_err(said)?;
         }
         self.filling.verify(&mut client)?;
+        if self.setup.ranges {
+            self.report.hand_overs.note(&mut client);
+        }
         Ok(running)
     }
 
     /// The first life of a round.
     fn fill_up(&mut self) -> Result<(), String> {
         let running = self.start()?;
-        let Self { disk, filling, writers, port, .. } = self;
-        under_load(writers, *port, || {
+        let Self { disks, setup, filling, writers, port, .. } = self;
+        under_load(writers, setup, *port, || {
             let filled = (|| {
-                disk.fill(LEFT_BYTES).map_err(|e| format!("the disk cannot be filled: {e}"))?;
+                fill(disks)?;
                 let mut client = connect(*port)?;
                 filling.until_refused(&mut client)?;
                 std::thread::sleep(USED);
@@ -172,15 +206,18 @@ impl<'a> Run<'a> {
     /// The second life, or the third, which `fills` the disk first.
     fn make_room(&mut self, fills: bool) -> Result<(), String> {
         let running = self.start()?;
-        let Self { disk, filling, writers, port, report, .. } = self;
-        under_load(writers, *port, || {
+        let Self { disks, setup, filling, writers, port, report, .. } = self;
+        under_load(writers, setup, *port, || {
             let recovered = (|| {
                 if fills {
-                    disk.fill(LEFT_BYTES).map_err(|e| format!("the disk cannot be filled: {e}"))?;
+                    fill(disks)?;
                     filling.until_refused(&mut connect(*port)?)?;
                 }
                 std::thread::sleep(USED);
-                disk.make_room().map_err(|e| format!("no room can be made: {e}"))?;
+                disks
+                    .iter()
+                    .try_for_each(SmallDisk::make_room)
+                    .map_err(|e| format!("no room can be made: {e}"))?;
                 let mut client = connect(*port)?;
                 report.recovery_max = report.recovery_max.max(filling.until_taken(&mut client)?);
                 filling.verify(&mut client)?;
@@ -194,13 +231,23 @@ impl<'a> Run<'a> {
     }
 }
 
+fn fill(disks: &[SmallDisk]) -> Result<(), String> {
+    let left_bytes = LEFT_BYTES / disks.len() as u64;
+    disks
+        .iter()
+        .try_for_each(|disk| disk.fill(left_bytes))
+        .map_err(|e| format!("the disk cannot be filled: {e}"))
+}
+
 /// Does `what` while the writers write; it must end the server.
 fn under_load(
     writers: &mut [Writer],
+    setup: &Setup,
     port: u16,
     what: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), String> {
     std::thread::scope(|scope| {
+        scope.spawn(move || setup.change_ranges(port, port.into(), RANGE_PAUSE_MS));
         let loads: Vec<_> = writers.iter_mut().map(|writer| scope.spawn(move || writer.live(port))).collect();
         let outcome = what();
         let ended = loads.into_iter().map(|load| load.join().expect("a writer panics on nothing"));

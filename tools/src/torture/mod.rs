@@ -8,6 +8,7 @@
 
 pub mod full_disk;
 mod ground;
+pub(crate) mod setup;
 #[doc(hidden)]
 pub mod small_disk;
 mod writer;
@@ -19,6 +20,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 pub use ground::{Ground, KeptCache};
 pub use pinion_simulator::model;
+use setup::HandOvers;
+pub use setup::Setup;
 use writer::{Ended, Observer, PATIENCE, Tally, Writer};
 
 use crate::client::{Client, Value};
@@ -29,6 +32,9 @@ const STOP_PATIENCE: Duration = Duration::from_secs(30);
 
 /// A start, recovery included, must end within this time.
 const START_PATIENCE: Duration = Duration::from_secs(60);
+
+/// A life is short, so splits and merges follow each other closely.
+const RANGE_PAUSE_MS: u64 = 100;
 
 /// The torture, as flags.
 #[derive(Clone, Debug, Args)]
@@ -83,6 +89,7 @@ pub struct Report {
     start_max: Duration,
     /// The most memory that a server had resident when it was ended.
     resident_kib_max: u64,
+    hand_overs: HandOvers,
 }
 
 impl fmt::Display for Report {
@@ -90,7 +97,7 @@ impl fmt::Display for Report {
         write!(
             f,
             "seed={} kills={} kills_in_start={} stops={} flushes={} checks={} acknowledged={} unknown={} refused={} try_again={} \
-             loading={} reads={} start_ms_max={} resident_kib_max={} seconds={:.1} lost=0",
+             loading={} reads={} start_ms_max={} resident_kib_max={} seconds={:.1} lost=0{}",
             self.seed,
             self.kills,
             self.kills_in_start,
@@ -105,7 +112,8 @@ impl fmt::Display for Report {
             self.tally.reads,
             self.start_max.as_millis(),
             self.resident_kib_max,
-            self.took.as_secs_f64()
+            self.took.as_secs_f64(),
+            self.hand_overs
         )
     }
 }
@@ -115,7 +123,22 @@ impl fmt::Display for Report {
 /// # Errors
 /// A sentence that says which promise was broken in which life, or why the torture could not go on.
 pub fn run(options: &Options) -> Result<Report, String> {
-    run_on(&mut KeptCache::new(&options.data_dir)?, options.kills, &options.load)
+    run_with(options, &Setup::default())
+}
+
+/// Like [`run`]. The directories of further disks are `DATA_DIR.disk-2` and so on, which may be mount points.
+///
+/// # Errors
+/// Those of [`run`].
+pub fn run_with(options: &Options, setup: &Setup) -> Result<Report, String> {
+    let others =
+        Vec::from_iter((2..=setup.disks).map(|disk| options.data_dir.with_extension(format!("disk-{disk}"))));
+    for dir in &others {
+        std::fs::create_dir_all(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    }
+    let mut load = options.load.clone();
+    load.server_arguments.extend(setup::disk_arguments(&others));
+    repeat(&mut KeptCache::new(&options.data_dir)?, options.kills, &load, setup)
 }
 
 /// The same with the data on `ground`, which decides what a kill does to them.
@@ -123,7 +146,16 @@ pub fn run(options: &Options) -> Result<Report, String> {
 /// # Errors
 /// Those of [`run`].
 pub fn run_on(ground: &mut impl Ground, kills: u32, load: &Load) -> Result<Report, String> {
-    let mut torture = Torture::new(ground, load)?;
+    repeat(ground, kills, load, &Setup::default())
+}
+
+pub(crate) fn repeat(
+    ground: &mut impl Ground,
+    kills: u32,
+    load: &Load,
+    setup: &Setup,
+) -> Result<Report, String> {
+    let mut torture = Torture::new(ground, load, setup)?;
     let begun = Instant::now();
     let mut life = 0;
     while torture.report.kills < kills {
@@ -146,6 +178,7 @@ pub fn run_on(ground: &mut impl Ground, kills: u32, load: &Load) -> Result<Repor
         let acknowledged = torture.report.tally.acknowledged;
         return Err(format!("only {acknowledged} writes were acknowledged: the load proves nothing"));
     }
+    torture.report.hand_overs.check(setup)?;
     torture.report.took = begun.elapsed();
     Ok(torture.report)
 }
@@ -153,6 +186,7 @@ pub fn run_on(ground: &mut impl Ground, kills: u32, load: &Load) -> Result<Repor
 struct Torture<'a, G> {
     ground: &'a mut G,
     load: &'a Load,
+    setup: &'a Setup,
     server: Server,
     writers: Vec<Writer>,
     rng: fastrand::Rng,
@@ -160,7 +194,7 @@ struct Torture<'a, G> {
 }
 
 impl<'a, G: Ground> Torture<'a, G> {
-    fn new(ground: &'a mut G, load: &'a Load) -> Result<Self, String> {
+    fn new(ground: &'a mut G, load: &'a Load, setup: &'a Setup) -> Result<Self, String> {
         if load.writers == 0 || load.cores.is_empty() {
             return Err("at least one writer and one choice of cores are needed".into());
         }
@@ -172,7 +206,7 @@ impl<'a, G: Ground> Torture<'a, G> {
         };
         let writers = (0..load.writers).map(|number| Writer::new(number, load.seed)).collect();
         let report = Report { seed: load.seed, ..Report::default() };
-        Ok(Self { ground, load, server, writers, rng: fastrand::Rng::with_seed(load.seed), report })
+        Ok(Self { ground, load, setup, server, writers, rng: fastrand::Rng::with_seed(load.seed), report })
     }
 
     /// One life: start (perhaps killed within it), check, load, death.
@@ -220,6 +254,9 @@ impl<'a, G: Ground> Torture<'a, G> {
                 Ended::Disconnected => "the server closed the connection of the check".into(),
             })?;
         }
+        if self.setup.ranges {
+            self.report.hand_overs.note(&mut client);
+        }
         self.report.checks += 1;
         Ok(())
     }
@@ -232,7 +269,9 @@ impl<'a, G: Ground> Torture<'a, G> {
         let (flushes, after_flush) =
             (self.rng.bool(), life.min(Duration::from_millis(1 << self.rng.u32(..9))));
         let mut observer = Observer::new(self.writers.len(), self.rng.u64(..));
+        let (setup, seed) = (self.setup, self.load.seed ^ self.report.checks << 32);
         let (ended, stopped, flushed) = std::thread::scope(|scope| {
+            scope.spawn(move || setup.change_ranges(port, seed, RANGE_PAUSE_MS));
             let seen = scope.spawn(|| observer.live(port));
             let loads: Vec<_> =
                 self.writers.iter_mut().map(|writer| scope.spawn(move || writer.live(port))).collect();

@@ -34,6 +34,7 @@ pub fn sample_scrape() -> String {
     let board = Board::new(1);
     board.conditions().space = Some((1, 2));
     board.conditions().certificates.push(("tls-cert-file", 1));
+    board.conditions().volumes.push(("/mnt/b".to_owned(), 1, 2));
     health_metrics(&board, &[]) + &metrics(vec![Some(figures)], "0")
 }
 

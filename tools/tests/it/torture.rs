@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use pinion_tools::torture::{Load, Options, run};
+use pinion_tools::torture::small_disk::SmallDisk;
+use pinion_tools::torture::{Load, Options, Setup, run, run_with};
 
-use crate::oracle;
+use crate::{built, oracle};
 
 /// A program that takes Pinion's flags and starts the oracle with `settings`.
 fn disguised_oracle(dir: &Path, settings: &str) -> PathBuf {
@@ -51,4 +52,37 @@ fn a_server_that_syncs_each_write_survives() {
     let Some(outcome) = torture_oracle("syncs", "--appendonly yes --appendfsync always") else { return };
     let report = outcome.expect("it keeps what it acknowledged");
     assert!(report.contains("lost=0"), "{report}");
+}
+
+/// D10: the logs have a file system of their own, and tables are on two others.
+#[test]
+#[ignore = "needs root: run .ci/run disks"]
+fn a_node_on_three_file_systems_survives_kills() {
+    let dir = oracle::fresh_dir("three-disks");
+    let disks = ["data", "data.disk-2", "data.disk-3"].map(|name| {
+        let disk = SmallDisk::make(&dir, 1 << 30).expect("it needs root and loop devices");
+        std::fs::create_dir(disk.path().join("pinion")).expect("it is writable");
+        std::os::unix::fs::symlink(disk.path().join("pinion"), dir.join(name)).expect("it is writable");
+        disk
+    });
+    let load = Load {
+        server: Some(built::program("pinion").expect("the server is built")),
+        seed: pinion_wal::seeds::seed(1),
+        cores: vec!["0".into(), "0,1".into()],
+        writers: 2,
+        life_ms_max: 800,
+        server_arguments: vec!["--memory=256MiB".into()],
+    };
+    let mut setup = Setup::default();
+    (setup.disks, setup.ranges) = (3, true);
+    let kills = pinion_wal::seeds::size("PINION_KILLS", 10) as u32;
+    println!(
+        "{}",
+        run_with(&Options { kills, data_dir: dir.join("data"), load }, &setup).expect("nothing is lost")
+    );
+    for (disk, kind) in disks[1..].iter().zip([".table", ".segment"]) {
+        let mut files = std::fs::read_dir(disk.path().join("pinion")).expect("it is there").flatten();
+        assert!(files.any(|file| file.file_name().to_string_lossy().ends_with(kind)), "no {kind} file");
+    }
+    let _ = std::fs::remove_dir_all(&dir);
 }

@@ -4,20 +4,26 @@
 //! writes are `pwritev2` with `RWF_DSYNC`, or a write and `fdatasync` where that is unknown.
 
 use std::collections::BTreeMap;
+use std::ffi::CString;
 use std::io::IoSlice;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 
 use rustix::fs::{self, AtFlags, FallocateFlags, Mode, OFlags};
 use rustix::io::{self, Errno, ReadWriteFlags};
 
-use super::{Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, Driver, FileId, Outcome, Submission};
+use super::volumes::{HeldLink, Volumes};
+use super::{
+    Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, Driver, FileId, OpId, Outcome, Submission,
+};
 
 /// The blocking driver of one data directory. See the module page.
 #[derive(Debug)]
 pub struct DirectDisk {
     root: OwnedFd,
     files: BTreeMap<FileId, OwnedFd>,
+    volumes: Arc<Volumes>,
 }
 
 impl DirectDisk {
@@ -28,7 +34,7 @@ impl DirectDisk {
     pub fn new(root: impl AsRef<Path>) -> Result<Self, DiskError> {
         let root = root.as_ref();
         match fs::open(root, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()) {
-            Ok(fd) => Ok(Self { root: fd, files: BTreeMap::new() }),
+            Ok(fd) => Ok(Self { root: fd, files: BTreeMap::new(), volumes: Arc::default() }),
             Err(errno) => Err(DiskError {
                 op: super::OpKind::Open,
                 path: root.display().to_string(),
@@ -38,17 +44,24 @@ impl DirectDisk {
         }
     }
 
+    /// Creates and removes files on these volumes too. Any driver can use the files that are there already.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_volumes(self, volumes: Arc<Volumes>) -> Self {
+        Self { volumes, ..self }
+    }
+
     /// Carries out all waiting submissions and completes them; answers how many.
     pub fn drive(&mut self, disk: &Disk) -> usize {
         let mut completed = 0;
         while let Some(Submission { id, op }) = disk.next_submission() {
-            disk.complete(id, self.carry_out(disk, op));
+            disk.complete(id, self.carry_out(disk, id, op));
             completed += 1;
         }
         completed
     }
 
-    fn carry_out(&mut self, disk: &Disk, op: DiskOp) -> Outcome {
+    fn carry_out(&mut self, disk: &Disk, id: OpId, op: DiskOp) -> Outcome {
         let kind = op.kind();
         let (path, offset) = match &op {
             DiskOp::Open { path, .. } | DiskOp::Remove { path } | DiskOp::MakeDir { path } => {
@@ -64,7 +77,11 @@ impl DirectDisk {
             DiskOp::List { dir } | DiskOp::SyncDir { dir } => (dir.clone(), None),
             DiskOp::FreeSpace => (String::from("."), None),
         };
-        self.call(op).map_err(|cause| DiskError { op: kind, path, offset, cause })
+        let outcome = match op {
+            DiskOp::FreeSpace => self.free_space(&disk.directory_of_query(id)),
+            op => self.call(op),
+        };
+        outcome.map_err(|cause| DiskError { op: kind, path, offset, cause })
     }
 
     pub(super) fn call(&mut self, op: DiskOp) -> Result<Done, Cause> {
@@ -88,24 +105,31 @@ impl DirectDisk {
             DiskOp::Sync { file } => os(fs::fdatasync(self.fd(file)?))?,
             DiskOp::Rename { from, to } => os(fs::renameat(&self.root, from, &self.root, to))?,
             DiskOp::Link { from, to } => os(fs::linkat(&self.root, from, &self.root, to, AtFlags::empty()))?,
-            DiskOp::Remove { path } => match fs::unlinkat(&self.root, &path, AtFlags::empty()) {
-                Err(Errno::ISDIR) => os(fs::unlinkat(&self.root, &path, AtFlags::REMOVEDIR))?,
-                other => os(other)?,
-            },
+            DiskOp::Remove { path } => self.remove(path)?,
             DiskOp::MakeDir { path } => os(fs::mkdirat(&self.root, path, Mode::from(0o700)))?,
             DiskOp::List { dir } => return self.list(&dir),
             DiskOp::SyncDir { dir } => os(fs::fsync(self.open_dir(&dir)?))?,
-            DiskOp::FreeSpace => {
-                let stat = os(fs::fstatvfs(&self.root))?;
-                // A file system without a size limit, such as ramfs, reports no blocks at all.
-                return Ok(Done::Free(if stat.f_blocks == 0 {
-                    u64::MAX / 2
-                } else {
-                    stat.f_bavail * stat.f_frsize
-                }));
-            }
+            DiskOp::FreeSpace => return self.free_space(""),
         }
         Ok(Done::Nothing)
+    }
+
+    fn free_space(&self, dir: &str) -> Result<Done, Cause> {
+        os(self.volumes.free_bytes(&self.root, dir)).map(Done::Free)
+    }
+
+    fn remove(&self, path: String) -> Result<(), Cause> {
+        let path = CString::new(path).map_err(|_| Cause::Os(libc::EINVAL))?;
+        let link = self.volumes.hold_link(&self.root, &path);
+        match fs::unlinkat(&self.root, &path, AtFlags::empty()) {
+            Err(Errno::ISDIR) => os(fs::unlinkat(&self.root, &path, AtFlags::REMOVEDIR))?,
+            other => os(other)?,
+        }
+        if let Some(link) = link.filter(HeldLink::is_gone) {
+            os(fs::fsync(&link.parent))?;
+            link.target.remove();
+        }
+        Ok(())
     }
 
     fn fd(&self, file: FileId) -> Result<&OwnedFd, Cause> {
@@ -113,19 +137,16 @@ impl DirectDisk {
     }
 
     fn open(&mut self, file: FileId, path: &str, access: Access) -> Result<Done, Cause> {
-        let flags = OFlags::CLOEXEC
-            | match access {
-                Access::Read => OFlags::RDONLY,
-                Access::ReadWrite => OFlags::RDWR,
-                Access::CreateNew => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
-            };
-        let fd = match fs::openat(&self.root, path, flags | OFlags::DIRECT, Mode::from(0o600)) {
-            // The file system knows no direct I/O. A file it created before it found out is opened as it is.
-            Err(Errno::INVAL) => {
-                let flags = if access == Access::CreateNew { flags - OFlags::EXCL } else { flags };
-                os(fs::openat(&self.root, path, flags, Mode::from(0o600)))?
+        let target = if access == Access::CreateNew { self.volumes.place(&self.root, path) } else { None };
+        let fd = match target {
+            None => open_in(&self.root, path, access)?,
+            Some(target) => {
+                let fd = open_in(&target.volume.dir, target.name.as_c_str(), access)?;
+                let linked = fs::fsync(&target.volume.dir)
+                    .and_then(|()| fs::symlinkat(&target.path, &self.root, path));
+                os(linked).inspect_err(|_| target.remove())?;
+                fd
             }
-            other => os(other)?,
         };
         let stat = os(fs::fstat(&fd))?;
         self.files.insert(file, fd);
@@ -153,6 +174,20 @@ impl DirectDisk {
 impl Driver for DirectDisk {
     fn drive(&mut self, disk: &Disk) -> usize {
         Self::drive(self, disk)
+    }
+}
+
+fn open_in(dir: &OwnedFd, path: impl rustix::path::Arg + Copy, access: Access) -> Result<OwnedFd, Cause> {
+    let flags = OFlags::CLOEXEC
+        | match access {
+            Access::Read => OFlags::RDONLY,
+            Access::ReadWrite => OFlags::RDWR,
+            Access::CreateNew => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
+        };
+    match fs::openat(dir, path, flags | OFlags::DIRECT, Mode::from(0o600)) {
+        // The file system knows no direct I/O. A file it created before it found out is opened as it is.
+        Err(Errno::INVAL) => os(fs::openat(dir, path, flags - OFlags::EXCL, Mode::from(0o600))),
+        other => os(other),
     }
 }
 

@@ -41,6 +41,8 @@ struct Shared {
     closing: BTreeMap<OpId, FileId>,
     /// Durable operations that are measured.
     timed: BTreeMap<OpId, Rc<SyncTimes>>,
+    /// The directories of the handles that are asking for free space.
+    space_queries: BTreeMap<OpId, Rc<str>>,
     keys: Keys,
     failures: Failures,
 }
@@ -126,8 +128,12 @@ impl Disk {
             op.paths_mut().into_iter().flatten().for_each(|path| *path = self.whole_path(path));
         }
         let timed = self.times.as_ref().and_then(|times| Some((times, SyncKind::of(&op)?)));
+        let space_query = self.base.as_ref().filter(|_| matches!(op, DiskOp::FreeSpace));
         let mut shared = self.shared.borrow_mut();
         let id = shared.submit(op, waiting);
+        if let Some(dir) = space_query {
+            shared.space_queries.insert(id, dir.clone());
+        }
         if let Some((times, kind)) = timed {
             times.begin(id, kind);
             shared.timed.insert(id, times.clone());
@@ -198,6 +204,13 @@ impl Disk {
         {
             open.sector_bytes = bytes.max(SECTOR_BYTES);
         }
+    }
+
+    /// For drivers: the directory that the [`DiskOp::FreeSpace`] `id` is about, which is that of its [handle](Disk::within).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn directory_of_query(&self, id: OpId) -> String {
+        self.shared.borrow().space_queries.get(&id).map(ToString::to_string).unwrap_or_default()
     }
 
     /// For drivers: the next submission, oldest first.
@@ -339,7 +352,7 @@ impl Disk {
         self.start(DiskOp::SyncDir { dir: dir.to_owned() }).await.map(drop)
     }
 
-    /// Free bytes on the file system.
+    /// The free bytes for tables, or for a log if this handle is [within](Disk::within) its directory.
     pub async fn free_space(&self) -> Result<u64, DiskError> {
         match self.start(DiskOp::FreeSpace).await? {
             Done::Free(bytes) => Ok(bytes),
@@ -368,6 +381,7 @@ impl Shared {
         if let Some(times) = self.timed.remove(&id) {
             times.end(id);
         }
+        self.space_queries.remove(&id);
         match outcome.as_ref().map_err(|error| error.cause) {
             Err(Cause::NoSpace) => self.failures.no_space += 1,
             // These describe the request, and callers expect them.

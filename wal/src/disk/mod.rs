@@ -23,6 +23,8 @@ pub mod rehearsal;
 pub mod sim;
 mod syncs;
 pub mod twin;
+#[doc(hidden)]
+pub mod volumes;
 
 pub use arena::Arena;
 pub use buffer::{AlignedBuf, Fixed};

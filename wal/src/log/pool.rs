@@ -155,7 +155,8 @@ impl Wal {
             background.next_number += 1;
             let (bytes, pace) = (self.options.segment_bytes, background.pace.clone());
             background.start(async move {
-                let free_bytes = if ready < usual { u64::MAX } else { disk.free_space().await? };
+                let free_bytes =
+                    if ready < usual { u64::MAX } else { disk.within(&dir).free_space().await? };
                 if free_bytes < AMPLE_SEGMENTS * bytes {
                     return Ok(Outcome::Rests { files: Vec::new(), free_bytes });
                 }
@@ -264,13 +265,13 @@ async fn put_to_rest(disk: &Disk, dir: &str, files: Vec<SegmentFile>) -> Result<
         resting.push(file);
     }
     disk.sync_dir(dir).await?;
-    Ok(Outcome::Rests { files: resting, free_bytes: disk.free_space().await? })
+    Ok(Outcome::Rests { files: resting, free_bytes: disk.within(dir).free_space().await? })
 }
 
 async fn give_back(disk: &Disk, dir: &str, resting: Resting) -> Result<Outcome, DiskError> {
     disk.remove(&resting.path(dir)).await?;
     disk.sync_dir(dir).await?;
-    Ok(Outcome::Rests { files: Vec::new(), free_bytes: disk.free_space().await? })
+    Ok(Outcome::Rests { files: Vec::new(), free_bytes: disk.within(dir).free_space().await? })
 }
 
 /// The files that rest in the directory of a log, with their sizes.

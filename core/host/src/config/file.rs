@@ -75,6 +75,11 @@ fn as_text(path: &Path, setting: &Setting, value: &toml::Value) -> Result<String
             let texts: Vec<&str> = texts.iter().filter_map(Value::as_str).collect();
             Ok(texts.join(" "))
         }
+        (Value::Array(texts), _)
+            if setting.value_name == super::table::DIRS && texts.iter().all(Value::is_str) =>
+        {
+            Ok(Vec::from_iter(texts.iter().filter_map(Value::as_str)).join(","))
+        }
         (Value::Array(numbers), Kind::Cpus | Kind::Groups) if numbers.iter().all(Value::is_integer) => {
             let numbers: Vec<String> = numbers.iter().map(Value::to_string).collect();
             Ok(numbers.join(","))

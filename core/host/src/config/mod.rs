@@ -451,6 +451,9 @@ impl Given {
         }
         shown
             .push(("disk-reserve", self.value("disk-reserve", parse_memory)?.unwrap_or(1 << 30).to_string()));
+        for name in ["table-dirs", "wal-dirs"] {
+            shown.push((name, self.value(name, parse_directories)?.unwrap_or_default()));
+        }
         let service = self.value("sentinel-name", parse_name)?.filter(|name| !name.is_empty());
         shown.push(("sentinel-name", service.unwrap_or_else(|| SENTINEL_NAME.to_owned())));
         Ok(Config { shown, ..config })
@@ -540,6 +543,15 @@ impl Given {
     }
 }
 
+/// Drops the spaces around each path, and empty entries.
+fn parse_directories(text: &str) -> Result<String, String> {
+    let paths = Vec::from_iter(text.split(',').map(str::trim).filter(|path| !path.is_empty()));
+    let are_possible = paths.iter().all(|path| path.len() < libc::PATH_MAX as usize && !path.contains('\0'));
+    are_possible
+        .then(|| paths.join(","))
+        .ok_or_else(|| "paths of up to 4095 bytes, separated by commas".to_owned())
+}
+
 impl Config {
     /// An address that clients on other machines may reach, if there is one.
     #[must_use]
@@ -567,6 +579,14 @@ impl Config {
     pub fn disk_reserve_bytes(&self) -> u64 {
         let shown = self.shown.iter().find(|(name, _)| *name == "disk-reserve");
         shown.and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
+    }
+
+    /// The setting `table-dirs` or `wal-dirs`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn directories(&self, setting: &str) -> Vec<PathBuf> {
+        let lists = self.shown.iter().filter(|(name, _)| *name == setting);
+        lists.flat_map(|(_, list)| list.split_terminator(',')).map(PathBuf::from).collect()
     }
 
     fn show(&self) -> Vec<(&'static str, String)> {

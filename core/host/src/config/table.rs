@@ -95,6 +95,7 @@ impl Setting {
     pub fn expected(&self) -> String {
         let unit = if self.unit.is_empty() { String::new() } else { format!(" of {}", self.unit) };
         match self.kind {
+            Kind::Path if self.value_name == DIRS => "paths, separated by commas".to_owned(),
             Kind::Path => "a path".to_owned(),
             Kind::Address => "an IP address, like 127.0.0.1 or ::1".to_owned(),
             Kind::Addresses => "IP addresses or host names, like localhost or \"127.0.0.1 ::1\"".to_owned(),
@@ -182,6 +183,9 @@ const SECTIONS: &[(&str, &str)] = &[
     ("dynamodb-port", "Gateways"),
     ("admin-port", "Monitoring"),
 ];
+
+/// The value name of a setting that lists directories.
+pub(super) const DIRS: &str = "DIRS";
 
 /// Every setting, grouped by [heading](Setting::heading).
 pub const SETTINGS: &[Setting] = &[
@@ -579,6 +583,22 @@ pub const SETTINGS: &[Setting] = &[
          means no limit",
     )
     .reloads(),
+    setting(
+        "table-dirs",
+        Kind::Path,
+        DIRS,
+        "none",
+        "Directories on further disks, separated by commas. They share the tables with the data directory. A new \
+         one must exist and be empty",
+    ),
+    setting(
+        "wal-dirs",
+        Kind::Path,
+        DIRS,
+        "none",
+        "Directories that hold the write-ahead logs instead of the data directory, separated by commas. The cores \
+         take them in turn. A start moves existing logs",
+    ),
     setting(
         "disk-reserve",
         Kind::Bytes,

@@ -30,6 +30,8 @@ pub struct Conditions {
     pub cores: Vec<Condition>,
     /// The free bytes of the file system that holds the data, and its size.
     pub space: Option<(u64, u64)>,
+    /// The path, the free bytes and the size of each directory in `table-dirs` and `wal-dirs`.
+    pub volumes: Vec<(String, u64, u64)>,
     /// The setting that names each certificate in use, and when that expires, in Unix seconds.
     pub certificates: Vec<(&'static str, u64)>,
 }

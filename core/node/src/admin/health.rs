@@ -40,7 +40,7 @@ fn missing_replicas(condition: &Condition, figures: &CoreFigures) -> usize {
 #[doc(hidden)]
 #[must_use]
 pub fn health_metrics(board: &Board, answers: &[Option<CoreFigures>]) -> String {
-    let Conditions { cores, space, certificates, .. } = board.conditions().clone();
+    let Conditions { cores, space, volumes, certificates, .. } = board.conditions().clone();
     let outages =
         Outage::ALL.map(|outage| (outage.name(), cores.iter().any(|it| it.outage == Some(outage)).into()));
     let stalled_ms = cores.iter().map(|core| core.disk_stalled_ms).max().unwrap_or(0);
@@ -67,6 +67,25 @@ pub fn health_metrics(board: &Board, answers: &[Option<CoreFigures>]) -> String 
     if let Some((free, size)) = space {
         registry.register("disk_free_bytes", "Available space on the file system of the data", gauge(free));
         registry.register("disk_size_bytes", "Size of the file system of the data", gauge(size));
+    }
+    if !volumes.is_empty() {
+        let [free_bytes, size_bytes] = [(); 2].map(|()| Family::<[(&str, String); 1], Gauge>::default());
+        for (path, free, size) in volumes {
+            // The encoder does not escape label values.
+            let label = [("path", path.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))];
+            free_bytes.get_or_create(&label).set(free.cast_signed());
+            size_bytes.get_or_create(&label).set(size.cast_signed());
+        }
+        registry.register(
+            "volume_free_bytes",
+            "Available space for a directory in table-dirs or wal-dirs",
+            free_bytes,
+        );
+        registry.register(
+            "volume_size_bytes",
+            "Size of the file system of a directory in table-dirs or wal-dirs",
+            size_bytes,
+        );
     }
     if !certificates.is_empty() {
         let help = "When the certificate chain in use expires, since the Unix epoch";

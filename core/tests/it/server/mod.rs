@@ -18,6 +18,7 @@ mod reload;
 mod supervisor;
 mod upgrade;
 mod users;
+mod volumes;
 
 use std::process::Command;
 use std::time::{Duration, Instant};

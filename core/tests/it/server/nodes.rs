@@ -63,7 +63,7 @@ fn settled(client: &mut Client, arguments: &[&str]) -> String {
 
 #[track_caller]
 #[expect(clippy::disallowed_methods, reason = "real servers take real time")]
-fn eventually(mut is_so: impl FnMut() -> bool) {
+pub(super) fn eventually(mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
         assert!(begun.elapsed() < Duration::from_secs(60), "it does not come about");

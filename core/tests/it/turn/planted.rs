@@ -75,6 +75,12 @@ fn bugs_of_a_server_are_caught() {
         ),
         ("groups-from-the-flags", "server::later_flags_do_not_reinterpret_the_groups"),
         ("directory-not-locked", "server::a_directory_has_one_server"),
+        (
+            "shared-file-removed-early",
+            "server::volumes::links_that_a_move_has_separated_or_lost_cost_no_data",
+        ),
+        ("separated-links-stay", "server::volumes::links_that_a_move_has_separated_or_lost_cost_no_data"),
+        ("orphans-removed-at-once", "server::volumes::links_that_a_move_has_separated_or_lost_cost_no_data"),
         ("overload-is-final", "turn::pressure::overload_is_answered_in_place_with_a_typed_error"),
         ("replies-never-pause", "turn::pressure::a_slow_reader_stops_being_read_from_and_loses_nothing"),
         ("slow-reader-spared", "turn::untaken::a_slow_reader_costs_itself_only"),

@@ -13,7 +13,9 @@ mod trash;
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
+use std::sync::Arc;
 
+use pinion_wal::disk::volumes::{HeldLink, Target, Volumes, free_bytes};
 use pinion_wal::disk::{
     Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, FileId, Fixed, OpId, OpKind, SECTOR_BYTES,
     Submission,
@@ -30,8 +32,7 @@ const LOG_PREFIX: &str = "log-";
 /// The files of one core and its operations in flight.
 pub struct DiskOps {
     root: OwnedFd,
-    /// Whether the file system keeps its files in memory.
-    is_in_memory: bool,
+    pub(super) volumes: Arc<Volumes>,
     /// By [`FileId`].
     files: Vec<Option<Rc<OpenFile>>>,
     flying: Vec<Option<Flying>>,
@@ -74,15 +75,59 @@ impl Place {
 }
 
 enum Work {
-    Open { file: FileId, path: CString, access: Access, direct: bool },
-    Read { fd: RawFd, buf: AlignedBuf, len: usize, got: usize },
-    Write { buf: AlignedBuf, len: usize },
+    /// With a `target`, the file is created there, and `path` becomes its link.
+    Open {
+        file: FileId,
+        path: CString,
+        target: Option<Target>,
+        access: Access,
+        direct: bool,
+    },
+    /// Syncs the volume of a new file, and then creates its link.
+    LinkTarget {
+        file: FileId,
+        fd: OwnedFd,
+        path: CString,
+        target: Target,
+        is_synced: bool,
+    },
+    Read {
+        fd: RawFd,
+        buf: AlignedBuf,
+        len: usize,
+        got: usize,
+    },
+    Write {
+        buf: AlignedBuf,
+        len: usize,
+    },
     Sync,
-    Preallocate { file: FileId, bytes: u64 },
-    SyncDir { _dir: OwnedFd },
-    Remove { path: CString, is_dir: bool, held: Option<Held> },
-    Paths { _from: CString, _to: CString },
-    Path { _path: CString },
+    Preallocate {
+        file: FileId,
+        bytes: u64,
+    },
+    SyncDir {
+        _dir: OwnedFd,
+    },
+    Remove {
+        path: CString,
+        is_dir: bool,
+        held: Option<Held>,
+        link: Option<HeldLink>,
+    },
+    /// Syncs the directory of a removed link, and then removes its file.
+    RemoveTarget {
+        link: HeldLink,
+        held: Option<Held>,
+        is_synced: bool,
+    },
+    Paths {
+        _from: CString,
+        _to: CString,
+    },
+    Path {
+        _path: CString,
+    },
     Plain,
 }
 
@@ -96,8 +141,14 @@ enum Step {
 impl DiskOps {
     /// The disk of the directory `root`.
     pub fn new(root: OwnedFd) -> Self {
-        let is_in_memory = fs::fstatfs(&root).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC);
-        Self { root, is_in_memory, files: Vec::new(), flying: Vec::new(), free: Vec::new(), trash: None }
+        Self {
+            root,
+            volumes: Arc::default(),
+            files: Vec::new(),
+            flying: Vec::new(),
+            free: Vec::new(),
+            trash: None,
+        }
     }
 
     /// From now on the space of large files returns [in pieces](trash), by a thread on `cpus`, if there can be one.
@@ -148,7 +199,7 @@ impl DiskOps {
         let kind = op.kind();
         let (place, offset) = place_of(&op);
         let lane = self.lane_of(kind, &place);
-        match self.prepare(op, ring) {
+        match self.prepare(disk, id, op, ring) {
             Ok(Prepared::Fly(work, call)) => {
                 let _file = if let Place::File(file) = place { self.file(file).ok().cloned() } else { None };
                 let slot = self.free.pop().unwrap_or_else(|| {
@@ -183,11 +234,13 @@ impl DiskOps {
         }
     }
 
-    fn prepare(&mut self, op: DiskOp, ring: &mut Ring) -> Result<Prepared, Cause> {
+    fn prepare(&mut self, disk: &Disk, id: OpId, op: DiskOp, ring: &mut Ring) -> Result<Prepared, Cause> {
         let dir = self.root.as_raw_fd();
         Ok(match op {
             DiskOp::Open { file, path, access } => {
-                Prepared::step(Work::Open { file, path: c_path(path)?, access, direct: true })
+                let is_new = access == Access::CreateNew;
+                let target = if is_new { self.volumes.place(&self.root, &path) } else { None };
+                Prepared::step(Work::Open { file, path: c_path(path)?, target, access, direct: true })
             }
             DiskOp::Read { file, mut buf, len, .. } => {
                 if buf.fixed() == Fixed::Wanted {
@@ -214,10 +267,10 @@ impl DiskOps {
             },
             // There it would take every page at once, and writes of the log stand behind it in the queue of the kernel's worker:
             // 200 ms for a segment. The zeros that follow take the pages one piece after the other.
-            DiskOp::Preallocate { bytes, .. } if self.is_in_memory && self.free_bytes()? < bytes => {
-                return Err(Cause::from_errno(libc::ENOSPC));
-            }
-            DiskOp::Preallocate { file, bytes } if self.is_in_memory => {
+            DiskOp::Preallocate { file, bytes } if is_in_memory(&self.file(file)?.fd) => {
+                if os(free_bytes(&self.file(file)?.fd))? < bytes {
+                    return Err(Cause::NoSpace);
+                }
                 Prepared::Done(self.extend(file, bytes)?)
             }
             DiskOp::Preallocate { file, bytes } => {
@@ -243,7 +296,8 @@ impl DiskOps {
             DiskOp::Remove { path } => {
                 let path = c_path(path)?;
                 let held = self.trash.as_ref().and_then(|trash| trash.hold(&self.root, &path));
-                Prepared::step(Work::Remove { path, is_dir: false, held })
+                let link = self.volumes.hold_link(&self.root, &path);
+                Prepared::step(Work::Remove { path, is_dir: false, held, link })
             }
             DiskOp::MakeDir { path } => {
                 let path = c_path(path)?;
@@ -251,7 +305,9 @@ impl DiskOps {
                 Prepared::Fly(Work::Path { _path: path }, Some(call))
             }
             DiskOp::List { dir } => Prepared::Done(Done::Names(self.list(&dir)?)),
-            DiskOp::FreeSpace => Prepared::Done(Done::Free(self.free_bytes()?)),
+            DiskOp::FreeSpace => Prepared::Done(Done::Free(os(self
+                .volumes
+                .free_bytes(&self.root, &disk.directory_of_query(id)))?)),
         })
     }
 
@@ -262,18 +318,14 @@ impl DiskOps {
         Ok(Done::Nothing)
     }
 
-    fn free_bytes(&self) -> Result<u64, Cause> {
-        let stat = os(fs::fstatvfs(&self.root))?;
-        // A file system without a limit counts no blocks at all.
-        Ok(if stat.f_blocks == 0 { u64::MAX / 2 } else { stat.f_bavail * stat.f_frsize })
-    }
-
     /// Submits the next step of the operation in `slot`, for operations that may take several.
     fn push(&mut self, slot: u32, ring: &mut Ring) {
         let dir = self.root.as_raw_fd();
         let flying = self.flying[slot as usize].as_mut().expect("the caller has put it there");
         let call = match &mut flying.work {
-            Work::Open { path, access, direct, .. } => {
+            Work::Open { path, target, access, direct, .. } => {
+                let (dir, path) =
+                    target.as_ref().map_or((dir, &*path), |it| (it.volume.dir.as_raw_fd(), &it.name));
                 let flags = open_flags(*access) | if *direct { libc::O_DIRECT } else { 0 };
                 FileCall::Open { dir, path: path.as_ptr(), flags, mode: 0o600 }
             }
@@ -287,6 +339,16 @@ impl DiskOps {
                 let flags = if *is_dir { libc::AT_REMOVEDIR } else { 0 };
                 FileCall::Unlink { dir, path: path.as_ptr(), flags }
             }
+            Work::LinkTarget { target, is_synced: false, .. } => {
+                FileCall::SyncAll(target.volume.dir.as_raw_fd())
+            }
+            Work::LinkTarget { path, target, .. } => {
+                FileCall::Symlink { dir, target: target.path.as_ptr(), path: path.as_ptr() }
+            }
+            Work::RemoveTarget { link, is_synced: false, .. } => FileCall::SyncAll(link.parent.as_raw_fd()),
+            Work::RemoveTarget { link: HeldLink { target, .. }, .. } => {
+                FileCall::Unlink { dir: target.volume.dir.as_raw_fd(), path: target.name.as_ptr(), flags: 0 }
+            }
             _ => unreachable!("this operation has one step"),
         };
         // SAFETY: the call points to nothing but memory on the heap that the operation in `flying` owns until its
@@ -297,26 +359,54 @@ impl DiskOps {
     fn step(&mut self, disk: &Disk, work: Work, result: i32) -> Step {
         let failed = || Step::Done(Err(Cause::from_errno(-result)));
         match work {
-            Work::Open { file, path, mut access, direct: true } if result == -libc::EINVAL => {
+            Work::Open { file, path, target, mut access, direct: true } if result == -libc::EINVAL => {
                 // The file system knows no direct I/O. A file it made before it found out is opened as it is.
+                let (dir, name) =
+                    target.as_ref().map_or((&self.root, &path), |it| (&it.volume.dir, &it.name));
                 if access == Access::CreateNew
-                    && fs::accessat(&self.root, &path, fs::Access::EXISTS, fs::AtFlags::empty()).is_ok()
+                    && fs::accessat(dir, name, fs::Access::EXISTS, fs::AtFlags::empty()).is_ok()
                 {
                     access = Access::ReadWrite;
                 }
-                Step::Again(Work::Open { file, path, access, direct: false })
+                Step::Again(Work::Open { file, path, target, access, direct: false })
             }
             Work::Read { fd, buf, len, got } if result == -libc::EINTR || result == -libc::EAGAIN => {
                 Step::Again(Work::Read { fd, buf, len, got })
             }
-            Work::Remove { path, is_dir: false, held } if result == -libc::EISDIR => {
-                Step::Again(Work::Remove { path, is_dir: true, held })
+            Work::Remove { path, is_dir: false, held, link } if result == -libc::EISDIR => {
+                Step::Again(Work::Remove { path, is_dir: true, held, link })
             }
+            Work::LinkTarget { target, .. } if result < 0 => {
+                target.remove();
+                failed()
+            }
+            // The name is gone. The next start removes the file, if it still exists.
+            Work::RemoveTarget { is_synced: true, .. } if result < 0 => Step::Done(Ok(Done::Nothing)),
             // ramfs, NFS before version 4.2 and many FUSE file systems lack `fallocate`.
             Work::Preallocate { file, bytes } if matches!(-result, libc::EOPNOTSUPP | libc::ENOSYS) => {
                 Step::Done(self.extend(file, bytes))
             }
             _ if result < 0 => failed(),
+            Work::Open { file, path, target: Some(target), .. } => {
+                let is_synced = pinion_wal::planted::is("volume-not-synced");
+                Step::Again(Work::LinkTarget { file, fd: take_descriptor(result), path, target, is_synced })
+            }
+            Work::LinkTarget { file, fd, path, target, is_synced: false } => {
+                Step::Again(Work::LinkTarget { file, fd, path, target, is_synced: true })
+            }
+            Work::LinkTarget { file, fd, path, .. } => {
+                Step::Done(self.opened(disk, file, fd, lane_of_path(path.as_bytes())))
+            }
+            Work::Remove { link: Some(link), .. } if link.is_gone() => {
+                Step::Again(Work::RemoveTarget { link, held: None, is_synced: false })
+            }
+            Work::RemoveTarget { link, is_synced: false, .. } => {
+                let held = self
+                    .trash
+                    .as_ref()
+                    .and_then(|trash| trash.hold(&link.target.volume.dir, &link.target.name));
+                Step::Again(Work::RemoveTarget { link, held, is_synced: true })
+            }
             Work::Open { file, path, .. } => {
                 Step::Done(self.opened(disk, file, take_descriptor(result), lane_of_path(path.as_bytes())))
             }
@@ -341,7 +431,7 @@ impl DiskOps {
                     Err(Cause::Short { expected: len, got })
                 })
             }
-            Work::Remove { held: Some(held), .. } => {
+            Work::Remove { held: Some(held), .. } | Work::RemoveTarget { held: Some(held), .. } => {
                 self.trash.as_ref().expect("it holds the file").put(held);
                 Step::Done(Ok(Done::Nothing))
             }
@@ -422,6 +512,10 @@ fn place_of(op: &DiskOp) -> (Place, Option<u64>) {
         DiskOp::List { dir } | DiskOp::SyncDir { dir } => (Place::Path(dir.clone()), None),
         DiskOp::FreeSpace => (Place::Path(String::from(".")), None),
     }
+}
+
+fn is_in_memory(file: &OwnedFd) -> bool {
+    fs::fstatfs(file).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC)
 }
 
 fn lane_of_path(path: &[u8]) -> Lane {

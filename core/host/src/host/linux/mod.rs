@@ -229,6 +229,14 @@ impl Host {
         self.ticks.clone()
     }
 
+    /// Creates and removes files on these volumes too. Call it before the first disk operation.
+    #[doc(hidden)]
+    pub fn use_volumes(&mut self, volumes: Arc<pinion_wal::disk::volumes::Volumes>) {
+        if let Some(ops) = &mut self.disk_ops {
+            ops.volumes = volumes;
+        }
+    }
+
     /// The time now, on the clock of the turns.
     pub fn now(&mut self) -> super::Now {
         self.clock.sample()

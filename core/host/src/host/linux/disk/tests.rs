@@ -5,6 +5,7 @@ use pinion_command::budget::ledger::Budget;
 use pinion_command::mesh::Mesh;
 use pinion_command::mesh::publish::Published;
 use pinion_wal::disk::direct::DirectDisk;
+use pinion_wal::disk::volumes::Volume;
 use pinion_wal::disk::{BLOCK_BYTES, Outcome, block_on};
 
 use super::*;
@@ -148,6 +149,49 @@ fn the_ring_and_the_blocking_driver_agree() {
         assert!(
             got.iter().any(|said| said.contains("NotFound")) && got.iter().any(|said| said.contains("crc"))
         );
+    }
+}
+
+/// D10: a file on a volume has the content that was written, and stays until its last name is removed.
+#[test]
+fn files_on_volumes_behave_like_others() {
+    for backend in backends() {
+        let [data, tables, logs] =
+            ["data", "tables", "logs"].map(|name| Directory::new(&format!("volumes-{name}")));
+        let volume = |dir: &Directory| vec![Volume::new(dir.0.display().to_string(), dir.open())];
+        let count = |dir: &Directory| std::fs::read_dir(&dir.0).unwrap().count();
+        let disk = Disk::new();
+        let mut host = host_on(backend, data.open(), disk.clone());
+        host.use_volumes(Arc::new(Volumes::new(volume(&tables), volume(&logs), 7)));
+        let names = ["log-0000/HEAD", "log-0000/new-1", "a/1.table", "a/2.table", "a/3.blobs", "a/4.table"];
+        let work = async {
+            for dir in ["log-0000", "a", "b"] {
+                disk.make_dir(dir).await.unwrap();
+            }
+            for (number, name) in (0..).zip(names) {
+                let (file, _) = disk.open(name, Access::CreateNew).await.unwrap();
+                let mut buf = AlignedBuf::zeroed(BLOCK_BYTES);
+                buf.fill(number);
+                disk.write(file, 0, buf, BLOCK_BYTES, true).await.unwrap();
+                disk.close(file).await.unwrap();
+                disk.link(name, &format!("b/{number}")).await.unwrap();
+            }
+            let placed = (count(&tables), count(&logs));
+            assert!((1..4).contains(&placed.0) && placed.1 == 1, "{placed:?}");
+            for name in names {
+                assert_eq!(disk.open(name, Access::CreateNew).await.unwrap_err().cause, Cause::Exists);
+                disk.remove(name).await.unwrap();
+            }
+            assert_eq!((count(&tables), count(&logs)), placed);
+            for number in 0..names.len() as u8 {
+                let (file, _) = disk.open(&format!("b/{number}"), Access::Read).await.unwrap();
+                let buf = disk.read(file, 0, AlignedBuf::zeroed(BLOCK_BYTES), BLOCK_BYTES).await.unwrap();
+                assert_eq!(buf[..BLOCK_BYTES], [number; BLOCK_BYTES]);
+                disk.remove(&format!("b/{number}")).await.unwrap();
+            }
+            assert_eq!((count(&tables), count(&logs)), (0, 0));
+        };
+        host.complete(None, work).expect("every operation completes");
     }
 }
 

@@ -234,6 +234,7 @@ unsafe fn execute(call: FileCall) -> isize {
             FileCall::SyncAll(file) => libc::fsync(file),
             FileCall::Rename { dir, from, to } => libc::renameat(dir, from, dir, to),
             FileCall::Link { dir, from, to } => libc::linkat(dir, from, dir, to, 0),
+            FileCall::Symlink { dir, target, path } => libc::symlinkat(target, dir, path),
             FileCall::Unlink { dir, path, flags } => libc::unlinkat(dir, path, flags),
             FileCall::MakeDir { dir, path, mode } => libc::mkdirat(dir, path, mode),
         }

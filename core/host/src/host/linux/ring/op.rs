@@ -55,6 +55,7 @@ pub enum FileCall {
     SyncAll(RawFd),
     Rename { dir: RawFd, from: *const c_char, to: *const c_char },
     Link { dir: RawFd, from: *const c_char, to: *const c_char },
+    Symlink { dir: RawFd, target: *const c_char, path: *const c_char },
     Unlink { dir: RawFd, path: *const c_char, flags: i32 },
     MakeDir { dir: RawFd, path: *const c_char, mode: u32 },
 }

@@ -24,6 +24,7 @@ const OPERATIONS: &[(&str, u8)] = &[
     ("receive with a timestamp", opcode::RecvMsgMulti::CODE),
     ("renameat", opcode::RenameAt::CODE),
     ("send", opcode::Send::CODE),
+    ("symlinkat", opcode::SymlinkAt::CODE),
     ("unlinkat", opcode::UnlinkAt::CODE),
     ("write", opcode::Write::CODE),
     ("write from a registered buffer", opcode::WriteFixed::CODE),

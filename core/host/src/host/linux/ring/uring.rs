@@ -355,6 +355,7 @@ fn file_entry_of(call: FileCall) -> squeue::Entry {
         FileCall::SyncAll(file) => opcode::Fsync::new(Fd(file)).build(),
         FileCall::Rename { dir, from, to } => opcode::RenameAt::new(Fd(dir), from, Fd(dir), to).build(),
         FileCall::Link { dir, from, to } => opcode::LinkAt::new(Fd(dir), from, Fd(dir), to).build(),
+        FileCall::Symlink { dir, target, path } => opcode::SymlinkAt::new(Fd(dir), target, path).build(),
         FileCall::Unlink { dir, path, flags } => opcode::UnlinkAt::new(Fd(dir), path).flags(flags).build(),
         FileCall::MakeDir { dir, path, mode } => opcode::MkDirAt::new(Fd(dir), path).mode(mode).build(),
     }
