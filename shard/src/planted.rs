@@ -134,6 +134,7 @@
 //! | `shared-lock-outlives-commit` | such a transaction keeps its locks when that command commits |
 //! | `streamed-reply-holds-memtables` | a slow client keeps flushed memtables in memory |
 //! | `extended-lock-passes` | a script gets an undeclared key of its own core although another claim has it |
+//! | `users-polled-for-ever` | a node asks every 5 ms for the settlement of a change that no client waits for |
 //! | `users-without-lease` | a node that is cut off keeps serving a deleted user |
 //! | `earlier-user-leases-forgotten` | a new leader of group 0 confirms a revocation while a lease of its predecessor lasts |
 //! | `users-confirmed-unstored` | a deleted user can log in again after a restart without a majority |

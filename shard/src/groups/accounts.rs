@@ -27,6 +27,8 @@ const RENEWAL_MS: u64 = 500;
 const RETRY_MS: u64 = 100;
 /// The interval between two requests while a client waits for a change.
 const POLL_MS: u64 = 5;
+/// A client counts as waiting for this long after its core last looked.
+const AWAITED_MS: u64 = 20;
 /// A replacement by the files is given up after this time. Later, it could undo changes that its operator has not seen.
 const REPLACEMENT_MS_MAX: u64 = 60_000;
 /// A log line names this many entries.
@@ -170,7 +172,9 @@ impl Groups {
         let Some(asked) = asked.filter(|asked| (asked.installed, asked.stored) == (installed, stored)) else {
             return Some(self.env.now.mono);
         };
-        let is_awaited = self.env.peers.register.accounts.is_awaited();
+        let is_recent =
+            |at: Mono| Mono(asked.sent) < at.plus_millis(AWAITED_MS) || planted::is("users-polled-for-ever");
+        let is_awaited = self.env.peers.register.accounts.awaited_at().is_some_and(is_recent);
         let pause_ms = match is_granted {
             true if is_awaited => POLL_MS,
             true => RENEWAL_MS,
@@ -183,8 +187,10 @@ impl Groups {
     pub(super) fn next_look_at_accounts(&self) -> Option<Mono> {
         let version = self.keeper.published.as_ref()?.version;
         let (shared, now) = (&self.env.peers.register.accounts, self.env.now.mono);
-        let is_busy = self.keeper.stored < version || shared.has_import() && now < shared.lease_end();
-        [self.next_lease_request(), is_busy.then(|| now.plus_millis(POLL_MS))].into_iter().flatten().min()
+        let storing = (self.keeper.stored < version).then(|| now.plus_millis(POLL_MS));
+        let is_importing = shared.has_import() && now < shared.lease_end();
+        let import = is_importing.then(|| self.keeper.next_edit.max(now.plus_millis(POLL_MS)));
+        [self.next_lease_request(), storing, import].into_iter().flatten().min()
     }
 
     fn request_lease(&mut self) {
@@ -298,7 +304,7 @@ impl Groups {
         self.keeper.imported.retain(|name| accounts.value(name) == files.values.get(name));
         if !self.keeper.imported.is_empty() {
             self.env.say(format!(
-                "this node's files have changed in the whole cluster: {}",
+                "updated from this node's files, for the whole cluster: {}",
                 list(&self.keeper.imported)
             ));
         }

@@ -35,8 +35,8 @@ pub struct SharedAccounts {
     is_lease_required: AtomicBool,
     lease_end: AtomicU64,
     settled: AtomicU64,
-    /// The newest version for whose settlement a client waits.
-    awaited: AtomicU64,
+    /// When a client last waited for a version that was not settled.
+    awaited_at: AtomicU64,
 }
 
 impl Default for SharedAccounts {
@@ -49,7 +49,7 @@ impl Default for SharedAccounts {
             is_lease_required: AtomicBool::new(false),
             lease_end: AtomicU64::new(u64::MAX),
             settled: AtomicU64::new(0),
-            awaited: AtomicU64::new(0),
+            awaited_at: AtomicU64::new(0),
         }
     }
 }
@@ -111,18 +111,22 @@ impl SharedAccounts {
         self.lease_end.store(end.0, Ordering::Release);
     }
 
-    /// Whether no member serves data with a version below this one. If some may, core 0 keeps asking.
-    pub fn is_settled(&self, version: u64) -> bool {
-        self.awaited.fetch_max(version, Ordering::AcqRel);
-        self.settled.load(Ordering::Acquire) >= version
+    /// Whether no member serves data with a version below this one. If some may, core 0 asks often while these calls go on.
+    pub fn is_settled(&self, version: u64, now: Mono) -> bool {
+        let is_settled = self.settled.load(Ordering::Acquire) >= version;
+        if !is_settled {
+            self.awaited_at.fetch_max(now.0, Ordering::AcqRel);
+        }
+        is_settled
     }
 
     pub(crate) fn settle(&self, version: u64) {
         self.settled.fetch_max(version, Ordering::AcqRel);
     }
 
-    pub(crate) fn is_awaited(&self) -> bool {
-        self.awaited.load(Ordering::Acquire) > self.settled.load(Ordering::Acquire)
+    /// When a client last waited for a settlement.
+    pub(crate) fn awaited_at(&self) -> Option<Mono> {
+        Some(Mono(self.awaited_at.load(Ordering::Acquire))).filter(|at| at.0 > 0)
     }
 
     /// The files as the node last read them.

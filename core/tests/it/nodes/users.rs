@@ -220,6 +220,29 @@ fn sharing_needs_the_level_and_every_member() {
     assert_eq!(scene.ask(joiner, "ACL USERS, SET k v"), "*2 app default +OK");
 }
 
+#[test]
+fn nodes_stop_polling_when_no_client_waits() {
+    let mut scene = Scene::of(start(923, 1, 2), Default::default());
+    scene.pass(3_000);
+    scene.isolate(2, 100 * MILLIS);
+    let sends_per_second = |scene: &mut Scene| {
+        scene.pass(5_000);
+        let before = scene.cluster.traffic().deliveries;
+        scene.pass(1_000);
+        scene.cluster.traffic().deliveries - before
+    };
+    let (before, follower) = (sends_per_second(&mut scene), usize::from(scene.catalog_leader() == 0));
+    assert!(scene.ask(follower, "PINION USERS SHARE").contains("not every member has confirmed"));
+    let after = sends_per_second(&mut scene);
+    assert!(after < before + 100, "{before} before, and {after} after");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn endless_polling_is_caught() {
+    super::hand_overs::assert_caught(&[("users-polled-for-ever", nodes_stop_polling_when_no_client_waits)]);
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn returning_users_are_caught() {

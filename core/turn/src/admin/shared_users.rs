@@ -51,6 +51,16 @@ pub(super) enum Change {
 }
 
 impl Change {
+    /// ACL SETUSER. A change may wait for seconds, so it holds only the hashes of passwords.
+    pub fn of_rules<'a>(name: &[u8], rules: impl Iterator<Item = &'a [u8]>) -> Self {
+        let hashed = rules.map(|rule| match rule {
+            [b'>', password @ ..] => format!("#{}", Hash::of(password)).into_bytes(),
+            [b'<', password @ ..] => format!("!{}", Hash::of(password)).into_bytes(),
+            other => other.to_vec(),
+        });
+        Self::Set(name.to_vec(), hashed.collect())
+    }
+
     /// CONFIG SET requirepass.
     pub fn of_password(password: Option<Hash>) -> Self {
         let rule = password.map_or_else(|| "nopass".to_owned(), |hash| format!("#{hash}"));
@@ -310,7 +320,7 @@ impl<O: Owner> Context<'_, O> {
                 Outcome::Lost => pending.stage = Stage::Queued,
                 Outcome::Unknown => return error(IN_DOUBT.as_bytes()),
             },
-            &mut Stage::Applied(version, count) if register.accounts.is_settled(version) => {
+            &mut Stage::Applied(version, count) if register.accounts.is_settled(version, now) => {
                 // The next command of the client may run in this turn.
                 self.refresh_users();
                 let is_counted = matches!(pending.change, Change::Delete(_));
@@ -321,5 +331,21 @@ impl<O: Owner> Context<'_, O> {
             Stage::Applied(..) => {}
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_change_holds_no_password() {
+        let given = ["on", ">first", ">second", "<first"].map(str::as_bytes);
+        let Change::Set(name, rules) = Change::of_rules(b"app", given.into_iter()) else { unreachable!() };
+        let text = String::from_utf8(rules.concat()).unwrap();
+        assert!(!text.contains("first") && !text.contains("second"), "{text}");
+        let users = Users::default().with(&name, rules.iter().map(Vec::as_slice)).ok().unwrap();
+        assert!(users.authenticate(b"app", b"second").is_some());
+        assert!(users.authenticate(b"app", b"first").is_none());
     }
 }

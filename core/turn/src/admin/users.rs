@@ -93,10 +93,7 @@ impl<O: Owner> Context<'_, O> {
             return Err(CommandError::Text("ERR Usernames can't contain spaces or null characters"));
         }
         match self.change_own_users(|users| users.with(name, request.args(3))) {
-            None => {
-                let rules = request.args(3).map(<[u8]>::to_vec).collect();
-                self.change_shared_users(conn, command, Change::Set(name.to_vec(), rules));
-            }
+            None => self.change_shared_users(conn, command, Change::of_rules(name, request.args(3))),
             // Every core takes a turn, and disconnects the subscribers that have lost a channel.
             Some(Ok(())) => self.ask_cores(conn, command, Kind::Done, Subject::Look, &[]),
             Some(Err(error)) => self.connections.answer(conn, |encoder| encoder.error(&error.text())),
