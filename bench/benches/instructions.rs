@@ -3,6 +3,8 @@
 //! One core with 4 groups serves 50 connections, each with 16 pipelined operations. The core runs on
 //! the simulated host, so every run does the same work. Requests are encoded before the measured part.
 //!
+//! With the arguments `get|set CORES GROUPS PIPELINE`, it runs [`scaled`] instead.
+//!
 //! This file is compiled against released commits too, so it uses only their public API.
 
 use pinion_core::host::sim::{ClientId, Node, NodeOptions, World};
@@ -123,6 +125,56 @@ fn measured(work: &mut dyn FnMut()) {
     std::hint::black_box(work);
 }
 
+fn start(cores: usize, groups: usize, wal: pinion_wal::Options) -> Node {
+    let mut options = NodeOptions::small(cores as u16, groups as u32, 1);
+    options.world = World { network_micros_max: 0, receive_bytes_max: 1 << 30, ..World::default() };
+    options.shard.wal = wal;
+    options.rows = pinion_lsm::Options::default();
+    options.cache_bytes = 64 << 20;
+    let disk = SimDisk::new(1, Faults { micros_min: 1, micros_max: 1, ..Faults::default() });
+    let mut node = Node::start(disk, &options).map_err(|failed| failed.1).expect("an empty disk opens");
+    assert!(node.run_until(10_000, |node| node.serves()), "the node does not serve");
+    node
+}
+
+/// A constant load per core, with uniform keys and clients that do not know which core has a key.
+///
+/// A turn takes no virtual time by itself, so each core would answer every message at once. Here a core instead takes
+/// one turn per millisecond, and receives one pipeline on each of 12 connections before it.
+fn scaled(operation: Operation, cores: usize, groups: usize, pipeline: usize) {
+    const ARRIVALS: usize = 12;
+    /// A connection is used again after this many milliseconds, when its replies have arrived.
+    const CYCLE: usize = 8;
+    const REQUESTS_MIN: usize = 40_000;
+    // The simulated disk is slow to fill large segments.
+    let mut node = start(cores, groups, pinion_wal::Options { segment_bytes: 4 << 20, ..Default::default() });
+    let clients = Vec::from_iter((0..cores * ARRIVALS * CYCLE).map(|number| node.connect(number % cores)));
+    let per_round = cores * ARRIVALS * pipeline;
+    let rounds = (REQUESTS_MIN / per_round).max(CYCLE);
+    let mut run = |operation: Operation| {
+        let replies = operation.replies(1);
+        let replies = &replies[..replies.len() / PIPELINE * pipeline];
+        for round in 0..rounds + CYCLE {
+            let clients = &clients[round % CYCLE * cores * ARRIVALS..][..cores * ARRIVALS];
+            for (number, &client) in clients.iter().enumerate() {
+                assert!(round < CYCLE || node.take_received(client) == replies, "wrong or late replies");
+                if round < rounds {
+                    let first = round * per_round + number * pipeline;
+                    let requests = (first..first + pipeline).flat_map(|number| operation.request(number, 1));
+                    node.send(client, &Vec::from_iter(requests));
+                }
+            }
+            while let Some(core) = node.take_turn() {
+                node.pause(core, 1);
+            }
+            node.pass_time(node.now().mono.plus_millis(1));
+        }
+    };
+    run(Operation::Set);
+    measured(&mut || run(operation));
+    println!("{}", rounds * per_round);
+}
+
 fn main() {
     // The operation that creates the keys, the measured one, and its number of passes.
     let (preload, operation, passes) = match std::env::args().nth(1).as_deref() {
@@ -137,14 +189,11 @@ fn main() {
         Some("zadd") => (Operation::Zadd, Operation::Zadd, 1),
         _ => return println!("run tools/compat/instructions to count instructions"),
     };
-    let mut options = NodeOptions::small(1, 4, 1);
-    options.world = World { network_micros_max: 0, receive_bytes_max: 1 << 30, ..World::default() };
-    options.shard.wal = pinion_wal::Options::default();
-    options.rows = pinion_lsm::Options::default();
-    options.cache_bytes = 64 << 20;
-    let disk = SimDisk::new(1, Faults { micros_min: 1, micros_max: 1, ..Faults::default() });
-    let mut node = Node::start(disk, &options).map_err(|failed| failed.1).expect("an empty disk opens");
-    assert!(node.run_until(10_000, |node| node.serves()), "the node does not serve");
+    let shape = Vec::from_iter(std::env::args().skip(2).map(|word| word.parse::<usize>().expect("a number")));
+    if let [cores, groups, pipeline] = shape[..] {
+        return scaled(operation, cores, groups, pipeline);
+    }
+    let mut node = start(1, 4, pinion_wal::Options::default());
     let clients: Vec<ClientId> = (0..CONNECTIONS).map(|_| node.connect(0)).collect();
 
     if matches!(operation, Operation::Script) {

@@ -156,15 +156,17 @@ impl Groups {
             return crate::group::refuse(&batch, self.absence(group), out);
         };
         let refuse = self.stopped.as_ref().map(|_| ReplyError::Poisoned);
+        let bytes = batch.as_bytes().len();
+        let has_room = |held: &usize| held + bytes <= self.env.options.proposal_bytes_max;
+        let held =
+            self.env.attention.held_bytes_max.filter(has_room).unwrap_or_else(|| self.proposal_bytes());
         // The batches that fill the budget may be waiting for a record.
-        let full = !self.admits(batch.as_bytes().len())
-            && !batch.is_record()
-            && !planted::is("admission-without-bound");
+        let full = !self.admits(held, bytes) && !batch.is_record() && !planted::is("admission-without-bound");
         if !full {
             self.sample_batch(at, &batch);
         }
         let member = &mut self.members[at];
-        let error = refuse.or(full.then_some(ReplyError::Overloaded));
+        let (error, before) = (refuse.or(full.then_some(ReplyError::Overloaded)), member.group.busy_bytes());
         match error {
             Some(error) => {
                 member.group.turn_away();
@@ -172,18 +174,19 @@ impl Groups {
             }
             None => member.group.submit(batch, self.env.now.mono, out),
         }
+        let held = (held + member.group.busy_bytes()).saturating_sub(before);
         self.mark(at);
+        self.env.attention.held_bytes_max = Some(held);
     }
 
     /// Whether a batch of so many bytes would be taken for `group` now.
     #[must_use]
     pub fn has_room(&self, group: GroupId, bytes: usize) -> bool {
-        self.member(group).is_some() && self.admits(bytes)
+        self.member(group).is_some() && self.admits(self.proposal_bytes(), bytes)
     }
 
     /// A batch that exceeds the whole budget is admitted alone. No retry could succeed otherwise.
-    fn admits(&self, bytes: usize) -> bool {
-        let held = self.proposal_bytes();
+    const fn admits(&self, held: usize, bytes: usize) -> bool {
         held == 0 || held + bytes <= self.env.options.proposal_bytes_max
     }
 

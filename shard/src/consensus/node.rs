@@ -752,7 +752,7 @@ impl Node {
     /// The term and vote that were logged last, or are about to be.
     #[must_use]
     pub fn stored_hard_state(&self) -> HardState {
-        raft::Storage::initial_state(self.raw.store()).expect("the cache always has a state").hard_state
+        self.raw.store().hard_state().clone()
     }
 
     /// Puts our own election timeout over the one that `raft` drew.

@@ -166,6 +166,11 @@ impl EntryCache {
         self.evicted_bytes + self.bytes as u64
     }
 
+    /// The term, vote and commit index that were set last.
+    pub(super) const fn hard_state(&self) -> &HardState {
+        &self.hard_state
+    }
+
     /// Notes the hard state that was handed out to be persisted.
     pub fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;

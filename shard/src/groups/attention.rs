@@ -88,19 +88,23 @@ pub(super) struct Attention {
     alarms: BinaryHeap<Reverse<(Mono, usize)>>,
     /// Their leader is another one than was told.
     led: Places,
+    /// At least [`Groups::proposal_bytes`], if only batches were submitted since that was computed. It spares each
+    /// batch a sum over all busy groups.
+    pub held_bytes_max: Option<usize>,
     /// Memory for the list of those that are being settled.
     spare: Vec<usize>,
 }
 
 impl Attention {
     pub fn mark(&mut self, at: usize) {
+        self.held_bytes_max = None;
         self.dirty.insert(at);
         self.busy.insert(at);
     }
 
     /// Follows the members to their new places.
     pub fn renumber(&mut self, place_of: &impl Fn(usize) -> Option<usize>) {
-        let Self { dirty, busy, awake, transacting, moving, alarms, led, spare: _ } = self;
+        let Self { dirty, busy, awake, transacting, moving, alarms, led, held_bytes_max: _, spare: _ } = self;
         [dirty, busy, awake, transacting, moving, led]
             .into_iter()
             .for_each(|places| places.renumber(place_of));
@@ -168,6 +172,7 @@ impl Groups {
 
     /// Lets every group that has something to do go on.
     pub(super) fn settle(&mut self, out: &mut dyn Replies) {
+        self.env.attention.held_bytes_max = None;
         let mut dirty = std::mem::take(&mut self.env.attention.spare);
         self.env.attention.dirty.take_into(&mut dirty);
         for at in dirty.drain(..) {

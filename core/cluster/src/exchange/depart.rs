@@ -6,11 +6,18 @@
 use pinion_shard::operation::Operation;
 use pinion_shard::{BatchBuf, BatchBuilder, Command, CoreId, GroupId, Keyspace, NodeId, Origin, Read};
 
+use rustc_hash::FxHashMap;
+
 use super::flight::{Flights, Recipient};
 use super::message::{self, ReadAfter};
 
 /// A batch is closed, and another one begun, when it has grown to so many bytes.
 pub const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
+
+/// The first batches of a departure are searched one by one.
+const SEARCHED_BATCHES: usize = 8;
+/// Positions of earlier turns are dropped above this number. Groups come and go.
+const POSITIONS_MAX: usize = 1 << 15;
 
 /// The caller's earlier writes that a read must observe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +76,9 @@ pub struct Departure {
     pub read_flight: Option<u32>,
     /// Batches in the order in which they were begun.
     pub batches: Vec<OpenBatch>,
+    /// Where the last batch of each group was, once there are more than [`SEARCHED_BATCHES`]. It is not cleared with
+    /// `batches`, so a position counts only if that batch has the group.
+    positions: FxHashMap<GroupId, usize>,
     /// Blocking requests and their recalls, as items of a message. They follow the batches.
     pub(super) parking: Vec<u8>,
     /// The flights of those requests.
@@ -157,7 +167,40 @@ impl Departure {
     /// Adds a batch that takes no more commands. Its recipients wait in `flight`.
     pub(super) fn push_finished(&mut self, group: GroupId, flight: u32, batch: BatchBuf) {
         let (builder, after) = (BatchBuilder::reuse(Vec::new()), Vec::new());
-        self.batches.push(OpenBatch { group, flight, builder, after, finished: Some(batch) });
+        self.push_batch(OpenBatch { group, flight, builder, after, finished: Some(batch) });
+    }
+
+    /// Returns its position.
+    fn push_batch(&mut self, batch: OpenBatch) -> usize {
+        let position = self.batches.len();
+        if position == SEARCHED_BATCHES && self.positions.len() > POSITIONS_MAX {
+            self.positions.clear();
+        }
+        if position >= SEARCHED_BATCHES {
+            self.positions.insert(batch.group, position);
+        }
+        self.batches.push(batch);
+        position
+    }
+
+    /// Removes the batches for which `keeps` returns false.
+    pub(super) fn retain_batches(&mut self, keeps: impl FnMut(&mut OpenBatch) -> bool) {
+        self.batches.retain_mut(keeps);
+        let later = self.batches.iter().enumerate().skip(SEARCHED_BATCHES);
+        self.positions.extend(later.map(|(position, batch)| (batch.group, position)));
+    }
+
+    /// The position of the last batch of a group.
+    #[inline]
+    fn last_batch(&self, group: GroupId) -> Option<usize> {
+        let has_group = |batch: &OpenBatch| batch.group == group;
+        if self.batches.len() > SEARCHED_BATCHES
+            && let Some(&position) = self.positions.get(&group)
+            && self.batches.get(position).is_some_and(has_group)
+        {
+            return Some(position);
+        }
+        self.batches[..self.batches.len().min(SEARCHED_BATCHES)].iter().rposition(has_group)
     }
 
     /// Returns the group's last batch if it has the keyspace and the next write `fits`, or else a new batch.
@@ -170,7 +213,7 @@ impl Departure {
         flights: &mut Flights<W>,
         spare: &mut Spare,
     ) -> &mut OpenBatch {
-        let open = self.batches.iter().rposition(|batch| batch.group == group);
+        let open = self.last_batch(group);
         let fits = |OpenBatch { builder, finished, .. }: &OpenBatch| {
             finished.is_none()
                 && builder.keyspace() == keyspace
@@ -183,8 +226,7 @@ impl Departure {
                 retries.open_batch(group, flight);
             }
             let builder = BatchBuilder::reuse(spare.take()).in_keyspace(keyspace).in_epoch(epoch);
-            self.batches.push(OpenBatch { group, flight, builder, after: spare.take(), finished: None });
-            self.batches.len() - 1
+            self.push_batch(OpenBatch { group, flight, builder, after: spare.take(), finished: None })
         });
         &mut self.batches[place]
     }
@@ -204,8 +246,11 @@ impl Departure {
             After::Nothing => (&mut self.reads, ReadAfter::Nothing),
             After::Earlier => (&mut self.reads, ReadAfter::Proposed),
             After::Batch { flight, position } => {
-                let batch = self.batches.iter_mut().find(|batch| batch.flight == flight);
-                let batch = batch.expect("a write of this turn stands in a batch of this turn");
+                let is_it = |at: &usize| self.batches[*at].flight == flight;
+                let at =
+                    self.last_batch(target.0).filter(is_it).or_else(|| (0..self.batches.len()).find(is_it));
+                let batch =
+                    &mut self.batches[at.expect("a write of this turn stands in a batch of this turn")];
                 (&mut batch.after, ReadAfter::Batch(position))
             }
         };
@@ -248,6 +293,43 @@ mod tests {
 
     use super::*;
     use crate::exchange::message::{Item, Message};
+
+    #[test]
+    fn writes_join_the_last_batch_of_their_group_among_many() {
+        let (mut departure, mut flights, mut spare) =
+            (Departure::default(), Flights::default(), Spare::default());
+        let set = Command::Set {
+            key: Key::new(b"k"),
+            value: b"v",
+            when: SetWhen::Always,
+            expire: Expire::Clear,
+            get: false,
+        };
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..50 {
+            let mut last = std::collections::BTreeMap::new();
+            for _ in 0..rng.usize(..100) {
+                // Another database needs another batch.
+                let (group, database) = (GroupId(rng.u32(16..46)), rng.u8(..8) / 7);
+                let target = ((group, 1), Keyspace::of_database(database));
+                let flight = departure.push_write(target, &set, 2, 0_u32, &mut flights, &mut spare).flight;
+                let before = last.insert(group, (database, flight));
+                assert_eq!(
+                    before.is_some_and(|it| it.0 == database),
+                    before.is_some_and(|it| it.1 == flight)
+                );
+                assert_eq!(
+                    departure.batches.iter().rfind(|it| it.group == group).map(|it| it.flight),
+                    Some(flight)
+                );
+                if rng.u8(..10) == 0 {
+                    departure.retain_batches(|batch| batch.group != group);
+                    last.remove(&group);
+                }
+            }
+            departure.into_message(&mut Vec::new(), NodeId(1), CoreId(0), &mut spare);
+        }
+    }
 
     #[test]
     fn a_read_stands_behind_the_batch_it_waits_for() {

@@ -262,9 +262,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
 
     /// Notes a flight of another core when it is seen for the first time in this turn.
     fn note_foreign(&mut self, from: CoreId, flight: u32, writes: bool, begun: u64) {
-        if from == self.state.core
-            || self.state.executor.foreign.iter().rev().any(|&(core, seen, _)| (core, seen) == (from, flight))
-        {
+        // A batch is the whole of its flight, so only reads can have been seen.
+        let is_it = |&(core, seen, _): &(CoreId, u32, bool)| (core, seen) == (from, flight);
+        if from == self.state.core || !writes && self.state.executor.foreign.iter().rev().any(is_it) {
             return;
         }
         self.state.executor.foreign.push((from, flight, writes));

@@ -36,6 +36,8 @@ pub struct Responder {
     core: CoreId,
     /// Replies to sibling cores, by core.
     outgoing: Vec<Outgoing>,
+    /// The sibling cores that have answered flights without a timestamp.
+    unmarked: Vec<CoreId>,
     /// Replies to other nodes.
     guests: Guests,
     /// The bytes of both in this turn.
@@ -53,6 +55,7 @@ impl Responder {
         Self {
             core,
             outgoing: (0..cores).map(|_| Outgoing::default()).collect(),
+            unmarked: Vec::new(),
             guests: Guests::default(),
             outgoing_bytes: 0,
             answered: Vec::new(),
@@ -91,6 +94,9 @@ impl Responder {
             message::begin_replies(&mut outgoing.message);
         }
         if outgoing.answered.last() != Some(&to.slot) {
+            if outgoing.marked == outgoing.answered.len() {
+                self.unmarked.push(to.core);
+            }
             outgoing.answered.push(to.slot);
         }
         // Values under way between cores are bounded; the rest becomes an error, which refuses a whole array.
@@ -113,6 +119,8 @@ impl Responder {
     /// Sends the replies to sibling cores.
     pub fn send_replies(&mut self, transit: &Transit, outbox: &mut Outbox) {
         self.outgoing_bytes = 0;
+        self.unmarked.clear();
+        let mut sent_bytes = 0;
         for (core, outgoing) in self.outgoing.iter_mut().enumerate() {
             if outgoing.message.is_empty() {
                 continue;
@@ -126,8 +134,12 @@ impl Responder {
                     message::put_trail(&mut message, flight, trail);
                 }
             }
-            transit.depart(message.len());
+            sent_bytes += message.len();
             outbox.message(CoreId(core as u16), message);
+        }
+        // All cores share this counter. The messages leave only after the turn.
+        if sent_bytes > 0 {
+            transit.depart(sent_bytes);
         }
     }
 }

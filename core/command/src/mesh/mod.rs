@@ -21,6 +21,7 @@ mod model;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use parking::Fenced;
 pub use parking::Parking;
 use pinion_shard::CoreId;
 use ring::{Consumer, Producer, ring};
@@ -33,6 +34,8 @@ pub struct Mesh {
     core: CoreId,
     to: Vec<Option<Outgoing>>,
     from: Vec<Option<Consumer<Vec<u8>>>>,
+    /// The cores for which messages are queued or wait.
+    pending: Vec<CoreId>,
     /// Of all cores.
     parking: Arc<[Parking]>,
 }
@@ -41,6 +44,8 @@ struct Outgoing {
     ring: Producer<Vec<u8>>,
     /// What the ring had no room for, oldest first.
     waiting: VecDeque<Vec<u8>>,
+    /// Whether it is among the pending ones.
+    is_pending: bool,
 }
 
 impl Mesh {
@@ -53,6 +58,7 @@ impl Mesh {
                 core: CoreId(u16::try_from(core).expect("cores are counted in 16 bits")),
                 to: Vec::new(),
                 from: (0..cores).map(|_| None).collect(),
+                pending: Vec::new(),
                 parking: parking.clone(),
             })
             .collect();
@@ -61,7 +67,7 @@ impl Mesh {
                 let outgoing = (sender != receiver).then(|| {
                     let (producer, consumer) = ring(MESH_RING_SLOTS);
                     meshes[receiver].from[sender] = Some(consumer);
-                    Outgoing { ring: producer, waiting: VecDeque::new() }
+                    Outgoing { ring: producer, waiting: VecDeque::new(), is_pending: false }
                 });
                 meshes[sender].to.push(outgoing);
             }
@@ -87,6 +93,9 @@ impl Mesh {
     /// When `to` is this core, or none of the node.
     pub fn send(&mut self, to: CoreId, message: Vec<u8>) {
         let outgoing = self.to[usize::from(to.0)].as_mut().expect("a core sends itself nothing");
+        if !std::mem::replace(&mut outgoing.is_pending, true) {
+            self.pending.push(to);
+        }
         if !outgoing.waiting.is_empty() {
             outgoing.waiting.push_back(message);
         } else if let Err(message) = outgoing.ring.push(message) {
@@ -96,24 +105,36 @@ impl Mesh {
 
     /// Shows every queued message to its receiver and calls `wake` for each that sleeps.
     pub fn flush(&mut self, mut wake: impl FnMut(CoreId)) {
-        for (index, outgoing) in self.to.iter_mut().enumerate() {
-            let Some(outgoing) = outgoing else { continue };
+        if self.pending.is_empty() {
+            return;
+        }
+        for to in &self.pending {
+            let outgoing = self.to[usize::from(to.0)].as_mut().expect("it was sent to");
             while let Some(message) = outgoing.waiting.pop_front() {
                 if let Err(message) = outgoing.ring.push(message) {
                     outgoing.waiting.push_front(message);
                     break;
                 }
             }
-            if outgoing.ring.flush() && self.parking[index].must_wake() {
-                wake(CoreId(u16::try_from(index).expect("cores are counted in 16 bits")));
-            }
+            outgoing.ring.flush();
         }
+        // One fence serves all receivers.
+        let fenced = Fenced::new();
+        self.pending.retain(|&to| {
+            if self.parking[usize::from(to.0)].must_wake_after(&fenced) {
+                wake(to);
+            }
+            let outgoing = self.to[usize::from(to.0)].as_mut().expect("it was sent to");
+            outgoing.is_pending = !outgoing.waiting.is_empty();
+            outgoing.is_pending
+        });
     }
 
     /// Whether messages wait for room: this core must flush again soon, and must not sleep.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
-        self.to.iter().flatten().any(|outgoing| !outgoing.waiting.is_empty())
+        let waits = |outgoing: &Outgoing| !outgoing.waiting.is_empty();
+        self.pending.iter().any(|to| self.to[usize::from(to.0)].as_ref().is_some_and(waits))
     }
 
     /// Takes everything that siblings have flushed, up to one ring of each, in the order each sent it.

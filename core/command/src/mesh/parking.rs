@@ -21,6 +21,16 @@ pub struct Parking {
     state: AtomicU32,
 }
 
+/// Proof that a sender has executed its fence.
+pub(super) struct Fenced(());
+
+impl Fenced {
+    pub fn new() -> Self {
+        fence(Ordering::SeqCst);
+        Self(())
+    }
+}
+
 impl Default for Parking {
     fn default() -> Self {
         Self::new()
@@ -51,10 +61,14 @@ impl Parking {
     /// A sender has published something: answers whether it must wake the core. Of several senders one is told so.
     #[must_use]
     pub fn must_wake(&self) -> bool {
+        self.must_wake_after(&Fenced::new())
+    }
+
+    /// The same, for a sender that has published before this fence.
+    pub(super) fn must_wake_after(&self, _: &Fenced) -> bool {
         if super::sync::planted("missed-wake") {
             return false;
         }
-        fence(Ordering::SeqCst);
         self.state.load(Ordering::Relaxed) == PARKED && self.state.swap(AWAKE, Ordering::Relaxed) == PARKED
     }
 }

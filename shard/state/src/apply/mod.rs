@@ -434,7 +434,7 @@ impl Apply {
         self.run_bytes_max = if may_reply { APPLY_WRITTEN_BYTES_MAX } else { 0 };
         (self.store.written_bytes, self.replies.sent_bytes) = (0, 0);
         self.store.journal.follow(out.interest(), || self.line.is_writing());
-        let result = self.advance(commands_max, out);
+        let result = if nothing && !self.sealing { Ok(false) } else { self.advance(commands_max, out) };
         if let Err(halt) = &result {
             self.halted = Some(halt.clone());
         }

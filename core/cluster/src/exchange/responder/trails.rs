@@ -65,7 +65,8 @@ impl Responder {
         for flight in self.answered.drain(..) {
             mark_applied(&mut flights.get_mut(flight).trail, begun, now);
         }
-        for outgoing in &mut self.outgoing {
+        for core in self.unmarked.drain(..) {
+            let outgoing = &mut self.outgoing[usize::from(core.0)];
             for &flight in &outgoing.answered[outgoing.marked..] {
                 if let Some(trail) = outgoing.trails.get_mut(flight as usize) {
                     mark_applied(trail, begun, now);

@@ -92,7 +92,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let Some(retries) = self.collector.flights().retries_mut() else { return };
         let mut reads = Vec::new();
         for (destination, departure) in self.state.departures.iter_mut().enumerate() {
-            departure.batches.retain_mut(|open| {
+            departure.retain_batches(|open| {
                 let mut batch = open.finish(node, core);
                 let may_leave = retries.keep_batch(open.flight, &mut batch, destination);
                 open.finished = Some(batch);
