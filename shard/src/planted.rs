@@ -149,6 +149,7 @@
 //! | `backlog-uses-up-timeout` | a request that has waited for a busy leader has no time left for a failover |
 //! | `evicted-tail-withheld` | a replica without rows gives a candidate only the entries in its memory |
 //! | `shared-tail-repeated` | a diverged candidate keeps fetching entries that it has |
+//! | `nodes-count-as-equal` | the scheduler ignores the cores and the disk space of nodes |
 //! | `assumption-unchecked` | a call commits although its function was replaced while it ran |
 
 pub use pinion_wal::planted::is;
@@ -232,6 +233,10 @@ mod tests {
             (
                 "collector-pins-memtables",
                 &["groups::reclamation::elements::tests::a_pass_ends_when_its_memtable_is_flushed"],
+            ),
+            (
+                "nodes-count-as-equal",
+                &["scheduler::tests::capacity::load_follows_cores_and_bytes_follow_disk_space"],
             ),
             ("ceiling-ignored", &["clock::tests::nothing_is_issued_beyond_the_bound_on_the_time"]),
             ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),

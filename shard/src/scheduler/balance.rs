@@ -1,28 +1,42 @@
 //! Balance between nodes, and between the cores of a node.
 //!
 //! Every move lowers one sum: that of the squares of each node's bytes and load, both relative to
-//! their means. So no sequence of moves returns to an earlier state, and the balance of bytes cannot
-//! undo the balance of load (S9). Two separate goals would pass the same replica back and forth.
+//! their means and divided by the node's capacity. The sum is lowest when bytes are proportional to
+//! disk space, and load to cores. So no sequence of moves returns to an earlier state, and the balance
+//! of bytes cannot undo the balance of load (S9). Two separate goals would pass the same replica back
+//! and forth.
 
 use std::collections::{BTreeSet, BinaryHeap};
 
 use super::Kind;
-use super::planner::{BYTES, LOAD, Planner, Weight};
+use super::planner::{BYTES, Burden, LOAD, Planner, Weight};
 use super::view::Action;
 
-/// A difference of less than this part of the mean is left alone.
+/// A difference of less than this part of a fair share is left alone.
 const TOLERANCE: f64 = 0.15;
 /// The difference must be this many times what moves. The move back then fails by a wide margin.
 const MARGIN: f64 = 1.5;
 /// A node is compared with this many of the lightest nodes, and with as many in its own zone.
 const CANDIDATES: usize = 4;
 
+/// The smallest difference in level for which a receiver at this level gets a replica.
+///
+/// Most nodes exceed their shares if one node is too large to get its own. The noise in their levels then
+/// grows with the levels, and so must the tolerance.
+fn tolerance(level: f64) -> f64 {
+    TOLERANCE * level.max(1.0)
+}
+
 /// How much the sum of squares falls if `moved` goes from `from` to `to`. `None` if it is not worth it.
-fn gain(moved: Weight, from: Weight, to: Weight, mean: [f64; 2]) -> Option<f64> {
-    let (bytes, load) = (moved[BYTES] as f64 / mean[BYTES], moved[LOAD] as f64 / mean[LOAD]);
-    let gap = |part: usize| (from[part] as f64 - to[part] as f64) / mean[part];
-    let (relief, square) = (bytes * gap(BYTES) + load * gap(LOAD), bytes * bytes + load * load);
-    (relief > MARGIN * square && relief > TOLERANCE * square.sqrt()).then_some(relief - square)
+fn gain(moved: Weight, from: Burden, to: Burden, mean: [f64; 2]) -> Option<f64> {
+    let (mut relief, mut cost, mut noise) = (0.0, 0.0, 0.0);
+    for part in [BYTES, LOAD] {
+        let amount = moved[part] as f64 / mean[part];
+        relief += amount * (from.level(part, mean) - to.level(part, mean));
+        cost += amount * amount * from.capacity[part].recip().midpoint(to.capacity[part].recip());
+        noise += (amount * tolerance(to.level(part, mean))).powi(2);
+    }
+    (relief > MARGIN * cost && relief > noise.sqrt()).then_some(relief - cost)
 }
 
 /// The nodes that can receive a replica now, the lightest first: all, and by zone.
@@ -31,9 +45,8 @@ struct Receivers(BTreeSet<(Option<usize>, u64, usize)>);
 
 impl Receivers {
     fn set(&mut self, planner: &Planner<'_>, part: usize, node: usize, is_listed: bool) {
-        let account = &planner.accounts[node];
-        for zone in [None, Some(account.zone)] {
-            let entry = (zone, account.weight[part], node);
+        for zone in [None, Some(planner.accounts[node].zone)] {
+            let entry = (zone, planner.level(node, part).to_bits(), node);
             if is_listed && planner.has_room(node, 0) && !planner.is_saturated(node) {
                 self.0.insert(entry);
             } else {
@@ -57,26 +70,37 @@ impl Planner<'_> {
         self.stays(node) && !self.accounts[node].is_unmeasured
     }
 
-    /// Moves replicas from the nodes that have most of one `part` of the weight.
+    /// Moves replicas from the nodes that have most of one `part` of the weight for their capacity.
     pub(super) fn balance_nodes(&mut self, kind: Kind, part: usize) {
         let (mut receivers, mut givers) = (Receivers::default(), BinaryHeap::new());
         for node in (0..self.accounts.len()).filter(|node| self.is_comparable(*node)) {
             receivers.set(self, part, node, true);
-            givers.push((self.accounts[node].weight[part], node));
+            givers.push((self.level(node, part).to_bits(), node));
         }
         while let Some((_, from)) = givers.pop().filter(|_| self.may_start(kind)) {
-            let level = |node: usize| self.accounts[node].weight[part] as f64 / self.mean[part];
             let found = (receivers.lightest(None).chain(receivers.lightest(Some(self.accounts[from].zone))))
-                .filter(|to| level(from) - level(*to) > TOLERANCE)
+                .filter(|to| {
+                    self.level(from, part) - self.level(*to, part) > tolerance(self.level(*to, part))
+                })
                 .find_map(|to| Some((self.best_move(part, from, to)?, to)));
             let Some((range, to)) = found else { continue };
-            let [more, less] = [from, to].map(|node| self.accounts[node].weight[part]);
-            let unit = if part == BYTES { "bytes" } else { "requests per second" };
+            let why = self.comparison(part, [from, to]);
             [from, to].into_iter().for_each(|node| receivers.set(self, part, node, false));
-            self.replace(kind, range, Some(from), Some(to), &format!("they count {more} and {less} {unit}"));
+            self.replace(kind, range, Some(from), Some(to), &why);
             [from, to].into_iter().for_each(|node| receivers.set(self, part, node, true));
-            givers.push((self.accounts[from].weight[part], from));
+            givers.push((self.level(from, part).to_bits(), from));
         }
+    }
+
+    /// The figures by which two nodes differ, for operators.
+    fn comparison(&self, part: usize, nodes: [usize; 2]) -> String {
+        let [one, other] = nodes.map(|node| self.accounts[node].burden);
+        let (unit, resource) =
+            if part == BYTES { ("bytes", "disk space") } else { ("requests per second", "cores") };
+        format!(
+            "they count {} and {} {unit}, and have {:.2} and {:.2} times the average {resource}",
+            one.weight[part], other.weight[part], one.capacity[part], other.capacity[part]
+        )
     }
 
     /// The range whose move between two nodes gains most.
@@ -86,7 +110,7 @@ impl Planner<'_> {
         for &index in giver.ranges.iter().filter(|index| !self.is_busy[**index]) {
             let range = &self.cluster.ranges[index];
             let weight = self.weight(range);
-            let Some(gain) = gain(weight, giver.weight, receiver.weight, self.mean) else { continue };
+            let Some(gain) = gain(weight, giver.burden, receiver.burden, self.mean) else { continue };
             if best.is_none_or(|(most, _)| gain > most)
                 && weight[part] > 0
                 && !range.is_pinned
@@ -135,7 +159,7 @@ impl Planner<'_> {
         let mean =
             [1.0, (loads.iter().sum::<u64>() / loads.len() as u64).max(self.settings.split_load) as f64];
         let gains = homes.into_iter().filter_map(|(index, core, load)| {
-            let gain = gain([0, load], [0, loads[core]], [0, least], mean)?;
+            let gain = gain([0, load], Burden::average([0, loads[core]]), Burden::average([0, least]), mean)?;
             // The new group would not inherit the choice of a leader.
             let is_free = self.cluster.ranges[index].pinned_leader.is_none();
             (is_free && self.may_balance(index) && self.can_hand_over(index)).then_some((gain, index, core))

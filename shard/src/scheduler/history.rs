@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::Health;
 use super::report::{Leading, Report};
 use super::settings::Settings;
+use super::space::DiskSpace;
 use super::view::{Cluster, Node, Range, Running, Voter};
 use crate::catalog::{Catalog, GroupRecord, Job, Phase, Request};
 use crate::members::Members;
@@ -34,6 +35,7 @@ struct NodeHistory {
     heard: Option<(Report, u64)>,
     /// Its silence counts from here.
     watched_ms: u64,
+    space: DiskSpace,
 }
 
 #[derive(Default)]
@@ -73,7 +75,8 @@ impl History {
                 None => group.has_resigned |= leader == report.node,
             }
         }
-        self.nodes.insert(report.node, NodeHistory { heard: Some((report, now_ms)), watched_ms: now_ms });
+        let node = self.nodes.entry(report.node).or_default();
+        (node.heard, node.watched_ms) = (Some((report, now_ms)), now_ms);
     }
 
     /// Records the load of each range, and forgets the nodes and groups that are gone.
@@ -84,7 +87,8 @@ impl History {
         let was_deaf = before_ms != interval_ms || now_ms > ended_ms + SILENT_INTERVALS * interval_ms;
         let mut known = std::mem::take(&mut self.nodes);
         for id in members.replicas.iter().map(|replica| replica.node().0) {
-            let node = known.remove(&id).unwrap_or(NodeHistory { heard: None, watched_ms: now_ms });
+            let node =
+                known.remove(&id).unwrap_or(NodeHistory { watched_ms: now_ms, ..NodeHistory::default() });
             let watched_ms = if was_deaf { now_ms } else { node.watched_ms };
             self.nodes.insert(id, NodeHistory { watched_ms, ..node });
         }
@@ -107,6 +111,20 @@ impl History {
             group.loads[group.windows % WINDOWS] = load;
             group.windows += 1;
             group.cores.retain(|(node, _)| self.nodes.contains_key(node));
+        }
+        self.measure_disks(catalog);
+    }
+
+    fn measure_disks(&mut self, catalog: &Catalog) {
+        let mut held = BTreeMap::<u64, u64>::new();
+        let ranges = self.groups.iter().filter(|(id, _)| !catalog.groups[id].slots.is_empty());
+        for (_, led, _) in ranges.filter_map(|(_, group)| group.led.as_ref()) {
+            led.voters.iter().for_each(|voter| *held.entry(*voter).or_default() += led.bytes);
+        }
+        for (id, node) in &mut self.nodes {
+            if let Some((report, _)) = &node.heard {
+                node.space.measure(report.free_bytes, held.get(id).copied().unwrap_or(0));
+            }
         }
     }
 
@@ -165,7 +183,8 @@ impl History {
         };
         let record = catalog.nodes.get(&id).cloned().unwrap_or_default();
         let (cores, free_bytes) = heard.map_or((0, 0), |(report, _)| (report.cores, report.free_bytes));
-        Node { id, zone: record.zone, cores, free_bytes, health, is_leaving: record.is_leaving }
+        let disk_bytes = history.and_then(|history| history.space.bytes()).unwrap_or(free_bytes);
+        Node { id, zone: record.zone, cores, free_bytes, disk_bytes, health, is_leaving: record.is_leaving }
     }
 
     fn range(&self, id: u32, record: &GroupRecord, catalog: &Catalog, nodes: &[Node], now_ms: u64) -> Range {

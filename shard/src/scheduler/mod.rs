@@ -9,6 +9,7 @@
 //! | `settings` | the values of the cluster-wide settings |
 //! | `report` | what a core reports, and when |
 //! | `history` | what the leader remembers of the reports |
+//! | `space` | its estimate of the disk space of a node |
 //! | `leader` | runs the planner on the catalog, and explains it to operators |
 //! | `view` | the planner's input and output |
 //! | `planner` | the order of the rules, and their shared accounts and limits |
@@ -29,6 +30,7 @@ mod ranges;
 mod replicas;
 pub(crate) mod report;
 mod settings;
+mod space;
 #[cfg(test)]
 mod tests;
 mod view;

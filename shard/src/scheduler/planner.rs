@@ -15,6 +15,8 @@ pub(super) const LOAD: usize = 1;
 const OBSTACLES_MAX: usize = 16;
 /// More than one silent node in this many looks like a partition.
 const SILENT_PART: usize = 5;
+/// The lowest relative capacity. A node with a full disk and no replicas would otherwise have none.
+const CAPACITY_MIN: f64 = 1.0 / 1_024.0;
 
 /// Decides which jobs to start. The result depends on the arguments alone.
 pub(crate) fn plan(cluster: &Cluster, settings: &Settings, now_ms: u64) -> Plan {
@@ -36,12 +38,39 @@ pub(crate) fn plan(cluster: &Cluster, settings: &Settings, now_ms: u64) -> Plan 
     planner.plan
 }
 
+/// What a node carries, and how much it can carry.
+#[derive(Clone, Copy)]
+pub(super) struct Burden {
+    pub weight: Weight,
+    /// Its disk space and its cores, as multiples of those of an average node.
+    pub capacity: [f64; 2],
+}
+
+impl Burden {
+    /// A weight on a node of average capacity.
+    pub const fn average(weight: Weight) -> Self {
+        Self { weight, capacity: [1.0; 2] }
+    }
+
+    /// One part of the weight, as a multiple of the node's fair share. It is not negative, so its bits
+    /// sort like its value.
+    pub fn level(&self, part: usize, mean: [f64; 2]) -> f64 {
+        self.weight[part] as f64 / (mean[part] * self.capacity[part])
+    }
+}
+
+impl Default for Burden {
+    fn default() -> Self {
+        Self::average([0; 2])
+    }
+}
+
 /// A node, with the running and the planned jobs counted as complete.
 #[derive(Clone, Default)]
 pub(super) struct Account {
     /// Equal for the nodes of one zone.
     pub zone: usize,
-    pub weight: Weight,
+    pub burden: Burden,
     /// The ranges that have a voter here now.
     pub ranges: Vec<usize>,
     pub incoming: usize,
@@ -93,7 +122,7 @@ impl<'a> Planner<'a> {
                 let account = &mut this.accounts[voter.node];
                 account.ranges.push(index);
                 account.is_unmeasured |= !range.is_measured;
-                account.weight = sum(account.weight, weight);
+                account.burden.weight = sum(account.burden.weight, weight);
                 total = sum(total, weight);
             }
         }
@@ -101,6 +130,7 @@ impl<'a> Planner<'a> {
         let mean = total.map(|total| total / staying.len().max(1) as u64);
         // Differences in a light load do not matter.
         this.mean = [mean[BYTES].max(1) as f64, mean[LOAD].max(settings.split_load) as f64];
+        this.weigh_capacities(&staying);
         for node in staying {
             if this.has_room(node, 0) {
                 this.targets.insert((this.fullness(node), node));
@@ -116,6 +146,26 @@ impl<'a> Planner<'a> {
         this
     }
 
+    /// Sets the capacities of `nodes`, relative to their mean.
+    fn weigh_capacities(&mut self, nodes: &[usize]) {
+        let resources = |&index: &usize| {
+            let node = &self.cluster.nodes[index];
+            [node.disk_bytes, node.cores.into()].map(|amount| amount.max(1) as f64)
+        };
+        let resources = Vec::from_iter(nodes.iter().map(resources));
+        for part in [BYTES, LOAD].into_iter().filter(|_| !crate::planted::is("nodes-count-as-equal")) {
+            let mean = resources.iter().map(|own| own[part]).sum::<f64>() / nodes.len() as f64;
+            for (node, own) in nodes.iter().zip(&resources) {
+                self.accounts[*node].burden.capacity[part] = (own[part] / mean).max(CAPACITY_MIN);
+            }
+        }
+    }
+
+    /// One part of a node's weight, as a multiple of its fair share.
+    pub fn level(&self, node: usize, part: usize) -> f64 {
+        self.accounts[node].burden.level(part, self.mean)
+    }
+
     /// What one replica adds to its node.
     pub fn weight(&self, range: &Range) -> Weight {
         [range.bytes.max(self.settings.replica_bytes_min()), range.load_per_voter()]
@@ -123,8 +173,7 @@ impl<'a> Planner<'a> {
 
     /// A key that orders nodes by bytes and load together.
     fn fullness(&self, node: usize) -> u64 {
-        let [bytes, load] = self.accounts[node].weight;
-        (bytes as f64 / self.mean[BYTES] + load as f64 / self.mean[LOAD]).to_bits()
+        (self.level(node, BYTES) + self.level(node, LOAD)).to_bits()
     }
 
     /// Of these voters, the one that a group can spare best.
@@ -149,9 +198,9 @@ impl<'a> Planner<'a> {
             let is_target = self.targets.remove(&(self.fullness(node), node));
             let account = &mut self.accounts[node];
             if range.has(node) {
-                account.weight = [BYTES, LOAD].map(|part| account.weight[part] - weight[part]);
+                account.burden.weight = [BYTES, LOAD].map(|part| account.burden.weight[part] - weight[part]);
             } else {
-                account.weight = sum(account.weight, weight);
+                account.burden.weight = sum(account.burden.weight, weight);
                 account.incoming += 1;
                 account.incoming_bytes += range.bytes;
             }

@@ -37,6 +37,8 @@ pub(crate) struct Node {
     pub zone: String,
     pub cores: u16,
     pub free_bytes: u64,
+    /// The space that it has for replicas, used or not.
+    pub disk_bytes: u64,
     pub health: Health,
     pub is_leaving: bool,
 }

@@ -203,3 +203,26 @@ fn hot_groups_are_parted_and_then_stay() {
     load(&mut cluster, client, "GET", &hot, 60_000);
     assert_eq!(all_led(&mut cluster), after);
 }
+
+/// S9: leaderships even out the load of cores, not of nodes.
+#[test]
+fn a_node_with_twice_the_cores_leads_twice_the_load() {
+    let mut cluster = Cluster::start([2, 1, 1].map(|cores| NodeOptions::small(cores, 12, seed(113))).into());
+    cluster.run_until(MILLIS, |_| false);
+    let routes = Routes::of(groups(&mut cluster, 0).layout());
+    let group_of = |key: &String| routes.of_key(&Key::new(key.as_bytes())).group;
+    let keys: std::collections::BTreeMap<_, _> =
+        (0..500).map(|key| key.to_string()).map(|key| (group_of(&key), key)).collect();
+    let counts = |cluster: &Cluster| {
+        [0, 1, 2].map(|node| {
+            let cores = cluster.node(node).expect("it runs").machines();
+            cores.flat_map(|core| keys.keys().filter_map(|group| core.owner().leads(*group))).count()
+        })
+    };
+    assert_eq!(counts(&cluster), [4; 3]);
+    let (hot, client) = (vec![Vec::from_iter(keys.values().cloned()); 22].concat(), cluster.connect(0, 0));
+    for _ in 0..2 {
+        load(&mut cluster, client, "GET", &hot, 45_000);
+        assert_eq!(counts(&cluster), [6, 3, 3]);
+    }
+}

@@ -183,6 +183,21 @@ fn replicas_follow_a_new_node_the_replication_factor_and_a_decommissioning() {
     assert!(catalog(&mut cluster).nodes.is_empty(), "the record of a removed node goes");
 }
 
+/// S9.
+#[test]
+fn a_node_with_a_smaller_disk_gets_fewer_replicas() {
+    let mut cluster = start(vec![options(1, 10, 544); 4]);
+    for (node, gibibytes) in [100, 300, 300, 300].into_iter().enumerate() {
+        let disk = cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs");
+        disk.set_capacity(Some(gibibytes << 30));
+    }
+    let rested = await_rest(&mut cluster, |it| it.nodes[0].replicas <= 4);
+    assert!(rested.nodes[0].replicas >= 3, "{rested:?}");
+    let next_job = catalog(&mut cluster).next_job;
+    cluster.run_until(3_000, |_| false);
+    assert_eq!(catalog(&mut cluster).next_job, next_job);
+}
+
 /// M1.
 #[test]
 fn a_cluster_with_an_old_node_sends_no_report_and_starts_no_job() {

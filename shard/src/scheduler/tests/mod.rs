@@ -1,5 +1,6 @@
 //! The planner against a model of the cluster.
 
+mod capacity;
 mod history;
 mod model;
 

@@ -57,6 +57,7 @@ impl Model {
             zone: index.checked_rem(zones).map(|zone| format!("z{zone}")).unwrap_or_default(),
             cores: CORES,
             free_bytes: 1 << 42,
+            disk_bytes: 1 << 42,
             ..Node::default()
         }));
     }
@@ -167,6 +168,11 @@ impl Model {
 
     pub fn replicas_on(&self, node: usize) -> usize {
         self.cluster.ranges.iter().filter(|range| range.has(node)).count()
+    }
+
+    /// The sum of `amount` over the replicas of a node.
+    pub fn total_on(&self, node: usize, amount: impl Fn(&Range) -> u64) -> u64 {
+        self.cluster.ranges.iter().filter(|range| range.has(node)).map(amount).sum()
     }
 
     /// The largest deviation of a remaining node from the mean, in percent.
