@@ -83,6 +83,9 @@
 //! | `retried-read-overtaken` | a read keeps its reply although an earlier read of its connection is sent again |
 //! | `rerouted-wait-fails` | a blocked client gets `TRYAGAIN` if ranges change as its time runs out |
 //! | `announcement-overtakes` | a push or PUBLISH does not wait for the earlier writes of its pipeline |
+//! | `filters-ignored` | messages go to nodes without subscribers |
+//! | `filter-outlives-lease` | a publisher keeps using the filter of a node that it no longer hears |
+//! | `subscription-unannounced` | SUBSCRIBE is answered before other nodes know of it |
 //! | `failed-write-announced` | a push or PUBLISH runs although an earlier write of its pipeline has failed |
 
 pub use pinion_wal::planted::is;

@@ -17,6 +17,7 @@ mod flushes;
 mod forwarding;
 mod gateways;
 mod hand_overs;
+mod interest;
 mod keyspace;
 mod laggards;
 mod large_copies;

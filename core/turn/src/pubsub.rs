@@ -1,33 +1,34 @@
 //! The bus: delivers messages, keyspace events and invalidations to the cores of all nodes.
 //!
 //! A core sends the queries of a turn as one batch: to its siblings that have subscribers, and to
-//! each other node, where one core relays it in the same way. The results return along the same
+//! each other node that may have one, where one core relays it in the same way. The results return along the same
 //! paths and are merged. Every path is first in, first out. `docs/internals/pubsub.md` states the
 //! guarantees.
-//!
-//! Subscriptions are not replicated between nodes. That would save traffic, but SUBSCRIBE would
-//! have to wait for every node, and a node that reconnects would have to catch up.
 //!
 //! | module | job |
 //! |---|---|
 //! | `queries` | turns commands into queries, and results into replies |
 //! | `batches` | sends batches and collects their results |
+//! | `interest` | tells other nodes which messages this one needs |
 //! | `changes` | routes changed keys and redirected invalidations |
 //! | `setting` | spreads `notify-keyspace-events` through the cluster |
 
 mod batches;
 mod changes;
+mod interest;
 mod queries;
 mod setting;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use batches::Pending;
+use interest::Interests;
 use pinion_cluster::cluster::Cluster;
 use pinion_cluster::cluster::peers::links::{BusPeer, Links};
 use pinion_cluster::exchange::message;
 use pinion_command::mesh::publish::Seen;
-use pinion_command::protocol::bus::Packet;
+use pinion_command::protocol::bus::{Filter, Packet};
 use pinion_host::Outbox;
 use pinion_host::config::{Live, Notifications};
 use pinion_host::observe::TurnClock;
@@ -50,6 +51,12 @@ pub struct Audience {
     messages: BTreeSet<u16>,
     /// Those with tracking clients, or that relay changes to another node.
     changes: BTreeSet<u16>,
+    /// The messages that each core needs from other nodes.
+    core_filters: BTreeMap<u16, Arc<Filter>>,
+    /// Their union.
+    filter: Arc<Filter>,
+    /// Those that have granted leases on it.
+    grantors: BTreeSet<u16>,
 }
 
 /// Where a packet came from.
@@ -94,6 +101,7 @@ pub struct Bus {
     /// Receivers per query in the last batch.
     fan_out: usize,
     peers: Peers,
+    interests: Interests,
     /// The newest value of `notify-keyspace-events` that this core knows.
     setting: Notifications,
     /// The version of it that `peers.informed` refers to.
@@ -122,12 +130,23 @@ impl Bus {
             unanswered_bytes: 0,
             fan_out: 0,
             peers: Peers::default(),
+            interests: Interests::default(),
             setting: Notifications::default(),
             informed_version: (0, 0),
             starting_trackers: 0,
             leaders: Vec::new(),
             owes_flush: false,
         }
+    }
+
+    /// Changes the node's audience, and takes the result. `change` also gets the number of this core.
+    fn update_audience(&mut self, change: impl FnOnce(&mut Audience, u16)) {
+        let Ok(()) = self.audience.published().update(|old| {
+            let mut new = old.clone();
+            change(&mut new, self.core.0);
+            Ok::<_, std::convert::Infallible>(new)
+        });
+        self.audience.look();
     }
 
     /// When the bus needs the next turn.
@@ -179,15 +198,11 @@ impl Context<'_> {
 
     #[cold]
     fn publish_audience(&mut self, listens: [bool; 2]) {
-        let Bus { core, audience, .. } = &mut *self.bus;
-        let Ok(()) = audience.published().update(|old| {
-            let mut new = old.clone();
+        self.bus.update_audience(|new, core| {
             for (cores, listens) in [&mut new.messages, &mut new.changes].into_iter().zip(listens) {
-                _ = if listens { cores.insert(core.0) } else { cores.remove(&core.0) };
+                _ = if listens { cores.insert(core) } else { cores.remove(&core) };
             }
-            Ok::<_, std::convert::Infallible>(new)
         });
-        audience.look();
         self.bus.listens = listens;
     }
 
@@ -203,7 +218,7 @@ impl Context<'_> {
             self.stamp_setting();
         }
         if self.cluster.peering.is_some() {
-            self.follow_links();
+            self.follow_links(outbox);
         }
         let feed = &self.connections.router.feed;
         if !feed.changes.is_empty() || self.bus.owes_flush {
@@ -220,7 +235,7 @@ impl Context<'_> {
         }
     }
 
-    fn follow_links(&mut self) {
+    fn follow_links(&mut self, outbox: &mut Outbox) {
         let Some(peering) = &self.cluster.peering else { return };
         let (peers, mut new) = (&mut self.bus.peers, LinkSet::new());
         if !peering.links.bus_links().eq(peers.up.iter().copied()) {
@@ -236,11 +251,15 @@ impl Context<'_> {
             if !lost.is_empty() {
                 self.connections.invalidate_all(false);
                 self.stop_awaiting(&lost);
+                self.bus.interests.holder.forget(&lost);
             }
         }
         self.send_setting();
         self.track_peers(&new);
         self.expire_batches();
+        if self.clock.now.mono >= self.bus.interests.due {
+            self.follow_interests(outbox);
+        }
     }
 
     fn links(&mut self) -> Option<&mut Links> {
@@ -284,6 +303,18 @@ impl Context<'_> {
                 self.take_redirect(from, to, keys, outbox)
             }
             (Some(Packet::Gone { from, to }), Sibling(_)) => self.connections.break_redirect(from, to),
+            (Some(Packet::Lease { sent, version }), Peer(Guest(guest))) => {
+                self.grant_lease(guest, sent, version, outbox);
+            }
+            (Some(Packet::Filter { sent, version, is_whole, difference }), Peer(Link(place))) => {
+                self.take_filter(place, Mono(sent), version, is_whole, difference);
+            }
+            (Some(Packet::Announce { ticket }), Sibling(core)) => {
+                self.take_announcement(core, ticket, outbox)
+            }
+            (Some(Packet::Announced { ticket }), Sibling(core)) => {
+                self.take_confirmation(core, ticket, outbox)
+            }
             (_, Peer(Guest(guest))) => self.links().into_iter().for_each(|links| links.turn_out(guest)),
             (_, Peer(Link(place))) => self.links().into_iter().for_each(|links| links.give_up(place)),
             (_, Sibling(core)) => panic!("core {core} sent a malformed packet on the bus"),

@@ -1,8 +1,12 @@
 //! The bytes of the pub/sub bus, between cores and between nodes.
 //!
 //! A packet and each of its items is a tag and then its fields in the order of their declaration.
-//! Numbers are little endian. A byte string has a `u32` length before it, except that the last
-//! field of a packet takes the remaining bytes. Decoding never panics: other nodes send these bytes.
+//! Numbers are little endian. A byte string has a `u32` length before it, and a list of items
+//! takes the remaining bytes of its packet. Decoding never panics: other nodes send these bytes.
+
+mod filter;
+
+pub use filter::{Bit, Filter, Probe};
 
 /// A namespace of subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,6 +151,16 @@ tagged! {
         6 Redirect { from: u64, to: u64, keys: Items<'a> },
         /// The client to which client `from` redirects does not exist.
         7 Gone { from: u64, to: u64 },
+        /// Asks for a lease on the receiver's filter at the sender's time `sent`, and confirms the version
+        /// that the sender has, or 0. Needs feature level 2.
+        8 Lease { sent: u64, version: u64 },
+        /// A filter, as its difference from the last one or, if it is whole, from an empty one. Unless
+        /// `sent` is 0, it grants the lease that was asked for at that time.
+        9 Filter { sent: u64, version: u64, is_whole: bool, difference: &'a [u8] },
+        /// Asks a sibling to send the node's filter to the holders of its leases.
+        10 Announce { ticket: u64 },
+        /// All these holders have it.
+        11 Announced { ticket: u64 },
     }
 }
 
@@ -173,6 +187,9 @@ tagged! {
         9 Key { key: &'a [u8] },
         /// Change: any key may have been written.
         10 Flush {},
+        /// Query: nothing. It replaces a message that the receiver's filter rejects, so that later queries keep
+        /// their numbers.
+        11 Skip {},
     }
 }
 

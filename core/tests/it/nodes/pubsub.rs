@@ -9,17 +9,17 @@ use super::*;
 
 const FLUSH: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
-fn send(cluster: &mut Cluster, client: ClusterClient, commands: &str) {
+pub fn send(cluster: &mut Cluster, client: ClusterClient, commands: &str) {
     cluster.send(client, &commands.split("; ").flat_map(words).collect::<Vec<_>>());
 }
 
 /// All that a client receives within `millis`.
-fn heard(cluster: &mut Cluster, client: ClusterClient, millis: u64) -> String {
+pub fn heard(cluster: &mut Cluster, client: ClusterClient, millis: u64) -> String {
     cluster.run_until(millis, |_| false);
     String::from_utf8(cluster.take_received(client).expect("it is connected")).expect("it is text")
 }
 
-fn say(cluster: &mut Cluster, client: ClusterClient, commands: &str) -> String {
+pub fn say(cluster: &mut Cluster, client: ClusterClient, commands: &str) -> String {
     send(cluster, client, commands);
     heard(cluster, client, 100)
 }

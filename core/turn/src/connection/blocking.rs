@@ -66,6 +66,13 @@ impl Connections {
         Flow::Wait
     }
 
+    /// Dispatches the command of one client again, if it is held back.
+    pub fn resume_client(&mut self, conn: ConnId) {
+        if self.router.conns.get(conn).is_some_and(|connection| connection.halt == Some(Halt::Paused)) {
+            self.go_on(conn);
+        }
+    }
+
     /// Dispatches the held commands again. Those that still must wait are held back again.
     pub fn resume_paused(&mut self) {
         let held = self.router.conns.iter().filter(|conn| conn.halt == Some(Halt::Paused));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use pinion_command::command::CommandError;
-use pinion_command::protocol::bus::Space;
+use pinion_command::protocol::bus::{Bit, Space};
 use pinion_command::protocol::resp::{Encoder, Protocol, Request};
 use pinion_host::ConnId;
 use pinion_shard::glob_matches;
@@ -29,6 +29,8 @@ pub(crate) type Subscribed = [BTreeSet<Rc<[u8]>>; 3];
 #[derive(Default)]
 pub struct Subscriptions {
     tables: [BTreeMap<Rc<[u8]>, BTreeSet<ConnId>>; 3],
+    /// The number of subscriptions that need each bit of the node's filter.
+    bits: BTreeMap<Bit, usize>,
     /// The memory of all subscriptions.
     pub bytes: usize,
 }
@@ -48,12 +50,29 @@ impl Subscriptions {
         self.tables[space as usize].keys().map(|name| &name[..])
     }
 
+    /// The bits of the node's filter that the subscriptions need.
+    pub fn bits(&self) -> impl Iterator<Item = Bit> {
+        self.bits.keys().copied()
+    }
+
+    fn insert(&mut self, space: Space, name: Rc<[u8]>, conn: ConnId) {
+        *self.bits.entry(Bit::of(space, &name)).or_default() += 1;
+        self.bytes += name.len() + OVERHEAD_BYTES;
+        self.tables[space as usize].entry(name).or_default().insert(conn);
+    }
+
     fn remove(&mut self, space: Space, name: &[u8], conn: ConnId) {
         let table = &mut self.tables[space as usize];
         let subscribers = table.get_mut(name).expect("the client subscribes to it");
         subscribers.remove(&conn);
         if subscribers.is_empty() {
             table.remove(name);
+        }
+        let bit = Bit::of(space, name);
+        let count = self.bits.get_mut(&bit).expect("every subscription is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.bits.remove(&bit);
         }
         self.bytes -= name.len() + OVERHEAD_BYTES;
     }
@@ -116,8 +135,7 @@ impl Connections {
         for name in request.args(1) {
             let shared: Rc<[u8]> = name.into();
             if connection.subscribed.get_or_insert_default()[space as usize].insert(shared.clone()) {
-                self.subscriptions.tables[space as usize].entry(shared).or_default().insert(conn);
-                self.subscriptions.bytes += name.len() + OVERHEAD_BYTES;
+                self.subscriptions.insert(space, shared, conn);
             }
             connection.confirm(space, "subscribe", Some(name), &mut reply);
         }

@@ -1,5 +1,6 @@
 //! Sends batches of queries to other cores and nodes, and collects their results.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pinion_command::protocol::bus::{Item, Items, Packet};
@@ -7,6 +8,7 @@ use pinion_host::Outbox;
 use pinion_shard::{CoreId, glob_matches};
 use pinion_wal::Mono;
 
+use super::interest::Selection;
 use super::queries::Waiter;
 use super::{Bus, Context, LinkSet, encoded};
 
@@ -100,7 +102,7 @@ impl Bus {
             .map(|pending| (pending.deadline, &pending.peers))
     }
 
-    const fn next_ticket(&mut self) -> u64 {
+    pub(super) const fn next_ticket(&mut self) -> u64 {
         self.last_ticket += 1;
         self.last_ticket
     }
@@ -151,16 +153,26 @@ impl Context<'_> {
         asked
     }
 
-    /// Sends a batch on the links whose queue is at most `quarters` full. Returns those links.
+    /// Sends each node the part of a batch that it needs, if the queue of its link is at most `quarters`
+    /// full. Returns the links on which something was sent.
     fn ask_peers(&mut self, ticket: u64, queries: Items<'_>, quarters: usize) -> LinkSet {
-        let Some(peering) = self.cluster.peering.as_mut().filter(|_| !self.bus.peers.up.is_empty()) else {
+        if self.bus.peers.up.is_empty() {
             return LinkSet::new();
-        };
-        let packet = encoded(Packet::Ask { ticket, is_foreign: true, queries });
+        }
+        self.keep_leases();
+        let peering = self.cluster.peering.as_mut().expect("it has links");
+        let ask = |queries: Items<'_>| encoded(Packet::Ask { ticket, is_foreign: true, queries });
+        let (whole, selection) = (LazyCell::new(|| ask(queries)), Selection::of(queries));
         let bytes_max = peering.links.queue_bytes_max() / 4 * quarters;
         let mut asked = LinkSet::new();
         for &place in &self.bus.peers.up {
-            if peering.links.send_bus(place, bytes_max, &packet) {
+            let filter = self.bus.interests.holder.filter(place, self.clock.now.mono);
+            let packet = match filter.and_then(|filter| selection.part_for(filter)) {
+                None => &*whole,
+                Some(part) if part.is_empty() => continue,
+                Some(part) => &ask(Items(&part)),
+            };
+            if peering.links.send_bus(place, bytes_max, packet) {
                 asked.insert(place);
             } else {
                 self.connections.router.counters.pubsub_drops += 1;

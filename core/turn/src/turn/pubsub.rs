@@ -69,6 +69,9 @@ impl<O: Owner> Core<O> {
         }
         match ask {
             PubSubAsk::Subscribe(space) => {
+                if !self.bus().is_announced(conn, space, &request) {
+                    return self.connections.pause_client(conn);
+                }
                 self.connections.subscribe(conn, space, &request, self.bus.table_bytes_max)
             }
             PubSubAsk::Unsubscribe(space) => self.connections.unsubscribe(conn, space, &request),

@@ -18,6 +18,9 @@ impl Level {
     /// Group 0 may hold the users and access keys of the cluster.
     #[doc(hidden)]
     pub const ACCOUNTS: Self = Self(2);
+    /// Nodes tell each other which channels have subscribers.
+    #[doc(hidden)]
+    pub const FILTERS: Self = Self(2);
     /// The highest that this program has.
     pub const OWN: Self = Self::LONG_MEMBERS;
 

@@ -8,6 +8,7 @@ use pinion_command::budget::ledger::OVERDRAFT_BYTES_MAX;
 use pinion_command::protocol::card::PROTOCOL_OF_BUS;
 use pinion_command::protocol::packet::Kind;
 use pinion_shard::CoreId;
+use pinion_shard::members::Level;
 
 use super::{Links, State};
 
@@ -41,6 +42,12 @@ impl Links {
                     .is_some_and(|card| self.own.protocol_with(card) >= Some(PROTOCOL_OF_BUS))
         };
         self.peers.iter().enumerate().filter(carries).map(|(place, _)| place)
+    }
+
+    /// Whether all nodes grant leases on their filters (M1).
+    #[doc(hidden)]
+    pub const fn has_filters(&self) -> bool {
+        self.own.level_in_force >= Level::FILTERS.0
     }
 
     /// The bytes that may wait on one link.
