@@ -1,6 +1,5 @@
 //! Named limits of groups and their state machine.
 
-pub(crate) use pinion_state::limits::EXPIRED_FIELDS_PER_PASS;
 pub use pinion_state::limits::{
     APPLY_CELL_BYTES_KEPT, APPLY_COMMANDS_MAX, APPLY_FETCHED_BYTES_MAX, APPLY_PARALLELISM,
     APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_ROWS_IN_FLIGHT, APPLY_STEPS_MAX, APPLY_WRITTEN_BYTES_MAX,
@@ -22,6 +21,7 @@ pub use pinion_state::limits::{
     TIME_AGE_MS_MAX, TRANSACTION_PAUSE_MS, UNAPPLIED_BYTES_MAX, UNEVEN_WINDOWS, UNFENCED_MS_MAX, UNFIT_MS,
     VALUE_BYTES_MAX, VOTER_SETS_MAX, VOTERS_MIN, WAIT_MS_MAX, WATCH_HOLD_MS,
 };
+pub(crate) use pinion_state::limits::{ELECTION_TIMEOUT_MS_MAX, EXPIRED_FIELDS_PER_PASS};
 #[doc(hidden)]
 pub use pinion_state::limits::{REPLY_CHUNK_BYTES, WHOLE_REPLY_BYTES_MAX};
 

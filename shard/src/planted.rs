@@ -19,6 +19,8 @@
 //! | `lease-across-a-pause` | a confirmation extends the lease by the newest round sent, not by the confirmed one |
 //! | `lease-without-end` | a lease that a quorum confirmed once holds until the leader learns of another |
 //! | `lease-after-a-transfer` | a lease holds on when leadership is handed over |
+//! | `lease-follows-election-timeout` | a leader extends its lease by the election timeout that it knows |
+//! | `election-timeout-ignored` | replicas keep the default election timeout |
 //! | `late-timeout-now` | a lease that ended with a transfer is renewed in the same term, though the word to take over may still arrive |
 //! | `vote-after-restart` | a replica gives its vote as soon as it has started, whatever lease it may have confirmed |
 //! | `left-over-timestamps-used` | timestamps that were fetched from another node stamp work that came later |

@@ -10,6 +10,7 @@ mod chains;
 mod clocks;
 mod copies;
 mod disks;
+mod election_timeout;
 mod encryption;
 mod expiry_time;
 mod failing_disks;

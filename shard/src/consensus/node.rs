@@ -18,6 +18,7 @@ mod probes;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 use bytes::Bytes;
 pub use checks::Misuse;
@@ -25,10 +26,11 @@ use pinion_wal::{LogIndex, Term};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, Config, ProgressState, RawNode, StateRole};
 use tail::Tail;
+use timeouts::Extension;
 
 use crate::consensus::storage::{EntryCache, LogPoint};
 use crate::limits::{
-    ELECTION_TICKS, ENTRY_BYTES_MAX, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX, RANK_TICKS, RANKS,
+    ELECTION_TICKS, ENTRY_BYTES_MAX, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX,
     READY_COMMITTED_BYTES_MAX, STUCK_TICKS,
 };
 use crate::membership::configuration::changes;
@@ -87,6 +89,7 @@ pub struct Node {
     raw: RawNode<EntryCache>,
     rand: fastrand::Rng,
     timeout_ticks: usize,
+    extension: Extension,
     /// So many of those that miss a leader campaign before it.
     rank: usize,
     /// It votes, and asks for no votes.
@@ -155,6 +158,7 @@ impl Node {
         let config = Config {
             id: start.replica.0,
             election_tick: ELECTION_TICKS,
+            max_election_tick: timeouts::TIMEOUT_TICKS_END,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied: start.applied.0,
             max_size_per_msg: ENTRY_BYTES_MAX as u64,
@@ -174,6 +178,7 @@ impl Node {
             raw,
             rand: fastrand::Rng::with_seed(start.seed),
             timeout_ticks: 0,
+            extension: Extension::default(),
             rank: MEMBERS_MAX,
             abstains: false,
             unserved: None,
@@ -206,6 +211,7 @@ impl Node {
             // It forgets its leader when it would campaign.
             return self.abstain();
         }
+        self.extend_quorum_check();
         self.raw.tick();
         self.settle(self.raw.raft.election_elapsed == 0);
     }
@@ -239,7 +245,7 @@ impl Node {
         self.passed_over = replicas.collect();
     }
 
-    /// Whether it follows a leader of which it has heard within an election timeout.
+    /// Whether it follows a leader of which it has heard within [`ELECTION_TICKS`].
     #[must_use]
     pub fn hears_leader(&self) -> bool {
         self.follows() && self.silent_ticks > 0
@@ -753,29 +759,5 @@ impl Node {
     #[must_use]
     pub fn stored_hard_state(&self) -> HardState {
         self.raw.store().hard_state().clone()
-    }
-
-    /// Puts our own election timeout over the one that `raft` drew.
-    fn settle(&mut self, restarted: bool) {
-        let raft = &self.raw.raft;
-        let seen = Seen { term: raft.term, role: raft.state, leader: raft.leader_id };
-        if restarted || seen != self.seen {
-            self.seen = seen;
-            self.draw_timeout();
-        } else {
-            self.raw.raft.set_randomized_election_timeout(self.timeout_ticks);
-        }
-    }
-
-    /// The first to miss a leader campaign one after the other, so that votes are not split. When that has failed, chance decides.
-    fn draw_timeout(&mut self) {
-        let is_first_try = self.seen.role == StateRole::Follower;
-        self.timeout_ticks = match self.rank {
-            0 => ELECTION_TICKS,
-            _ if !is_first_try => self.rand.usize(ELECTION_TICKS + 1..2 * ELECTION_TICKS),
-            rank @ ..RANKS => ELECTION_TICKS + rank * RANK_TICKS,
-            _ => self.rand.usize(ELECTION_TICKS + RANKS * RANK_TICKS..2 * ELECTION_TICKS),
-        };
-        self.raw.raft.set_randomized_election_timeout(self.timeout_ticks);
     }
 }

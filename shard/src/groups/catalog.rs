@@ -93,6 +93,7 @@ impl Groups {
         self.env.view.next_look = Some(self.env.now.mono);
         let Some(catalog) = self.catalog().cloned() else { return };
         self.scheduling.follow(&catalog);
+        self.follow_election_timeout(&catalog);
         let in_jobs = catalog.running().flat_map(|(_, job)| job.groups());
         let empty = catalog.groups.iter().filter(|(_, record)| record.slots.is_empty()).map(|(id, _)| *id);
         let targets = self.env.view.posted.checkpoints.iter().map(|checkpoint| checkpoint.target);

@@ -71,6 +71,8 @@ pub(super) struct Env {
     pub word: Arc<Word>,
     /// Timestamps of an oracle on another node.
     pub fetched: Fetched,
+    /// The `election-timeout` of the catalog that this core has last seen.
+    pub election_ticks: usize,
     pub now: Now,
     /// The newest oracle time this core was granted.
     pub time_ms: u64,

@@ -196,6 +196,7 @@ impl Groups {
             peers,
             view: View::default(),
             word,
+            election_ticks: crate::limits::ELECTION_TICKS,
             fetched: Fetched::new(seed.rotate_left(32) ^ u64::from(core.0)),
             now,
             time_ms: 0,

@@ -18,7 +18,7 @@ use crate::consensus::peer::{
     Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer,
 };
 use crate::group::Led;
-use crate::limits::{CONTRADICTION_TOLD_MS, FRAME_BEATS_MAX, TICK_MS, UNAPPLIED_BYTES_MAX};
+use crate::limits::{CONTRADICTION_TOLD_MS, ELECTION_TICKS, FRAME_BEATS_MAX, TICK_MS, UNAPPLIED_BYTES_MAX};
 use crate::membership::members::Members;
 use crate::register::Register;
 use crate::{CLOCK_GROUP, GroupId, NodeId, Now, ReplicaId, Replies, loss};
@@ -300,11 +300,15 @@ impl Groups {
             *sleep = Sleep::Awake(0);
         }
         let (mut sent, common) = (None, group.node.common());
+        let mut sent_at = self.env.now.mono;
+        if crate::planted::is("lease-follows-election-timeout") {
+            sent_at = sent_at.plus_millis((self.env.election_ticks - ELECTION_TICKS) as u64 * TICK_MS);
+        }
         for message in messages {
             let (from, to) = (ReplicaId(message.from), ReplicaId(message.to));
             let (round, by) = match message.get_msg_type() {
                 MessageType::MsgHeartbeat => {
-                    (*sent.get_or_insert_with(|| group.begin_round(self.env.now.mono)), Role::Leader(common))
+                    (*sent.get_or_insert_with(|| group.begin_round(sent_at)), Role::Leader(common))
                 }
                 MessageType::MsgHeartbeatResponse => {
                     let round = message.context.first_chunk().map_or(0, |round| u64::from_le_bytes(*round));

@@ -19,7 +19,7 @@ use raft::eraftpb::Message;
 use super::env::Env;
 use crate::consensus::peer::{Pulse, Rest, Said};
 use crate::group::Group;
-use crate::limits::{ASK_TICKS, ELECTION_TICKS, HEARTBEAT_TICKS, REST_TICKS};
+use crate::limits::{ASK_TICKS, HEARTBEAT_TICKS, REST_TICKS};
 use crate::{Configuration, FIRST_DATA_GROUP, ReplicaId};
 
 /// Whether a group sleeps.
@@ -98,7 +98,7 @@ impl Quiescence {
         if let Sleep::Following(pulse) = was {
             // Else who is woken by a campaign, just before it misses the pulse itself, refuses its vote for a whole timeout.
             let trusted = self.trusted.iter().find(|trusted| trusted.pulse == pulse);
-            let missed_ticks = trusted.map_or(ELECTION_TICKS, |trusted| trusted.missed_ticks);
+            let missed_ticks = trusted.map_or(env.election_ticks, |trusted| trusted.missed_ticks);
             (0..missed_ticks).for_each(|_| group.node.put_off());
         }
         env.attention.awake.insert(group.at);
@@ -230,7 +230,7 @@ impl Quiescence {
             let heard = register.pulses_of(trusted.pulse);
             trusted.missed_ticks = if heard == trusted.heard { trusted.missed_ticks + 1 } else { 0 };
             trusted.heard = heard;
-            let is_lost = trusted.missed_ticks >= ELECTION_TICKS;
+            let is_lost = trusted.missed_ticks >= env.election_ticks;
             if is_lost {
                 lost.push(trusted.pulse);
             }

@@ -2,11 +2,21 @@
 
 use super::quiescence::{Activity, Quiescence, Sleep};
 use super::{Groups, Member};
+use crate::catalog::Catalog;
+use crate::catalog::settings::{ELECTION_TIMEOUT, Setting};
 use crate::consensus::peer::Rest;
 use crate::limits::{ELECTIONS_PER_TICK_MAX, RANK_PATIENCE_TICKS, TICK_MS};
 use crate::{FIRST_DATA_GROUP, Replies};
 
 impl Groups {
+    /// Takes over the election timeout of a new catalog. Each replica gets it at its next tick.
+    pub(super) fn follow_election_timeout(&mut self, catalog: &Catalog) {
+        let millis = Setting::named(ELECTION_TIMEOUT).and_then(|setting| setting.value(&catalog.settings));
+        if !crate::planted::is("election-timeout-ignored") {
+            self.env.election_ticks = millis.expect("the setting has a default").div_ceil(TICK_MS) as usize;
+        }
+    }
+
     /// Lets the election clocks tick. Between two ticks passes at least the time of one, also after a pause.
     pub(super) fn tick(&mut self, out: &mut dyn Replies) {
         let now = self.env.now.mono;
@@ -25,6 +35,7 @@ impl Groups {
             self.lull(at);
             self.look_for_leader(at);
             let Member { group, snapshots, sleep, .. } = &mut self.members[at];
+            group.node.set_election_ticks(self.env.election_ticks);
             group.note_leader(self.env.now.mono);
             snapshots.oversee_repair(group, &mut self.env);
             if group.state.is_running() && !sleep.is_hushed() {

@@ -15,8 +15,11 @@ const _: () = assert!(VALUE_BYTES_MAX + KEY_BYTES_MAX + 4096 <= BATCH_BYTES_MAX)
 const _: () = assert!(BATCH_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(BATCH_COMMANDS_MAX < 1 << 16);
 
-/// A follower that hears nothing for so many ticks (and up to twice as many) campaigns.
+/// The default and lowest election timeout. A follower that has confirmed a lease gives no vote for this long.
 pub const ELECTION_TICKS: usize = 10;
+/// The highest `election-timeout`.
+#[doc(hidden)]
+pub const ELECTION_TIMEOUT_MS_MAX: u64 = 10_000;
 /// A leader sends a heartbeat every so many ticks.
 pub const HEARTBEAT_TICKS: usize = 2;
 /// A group of which nobody wanted anything for so many ticks sleeps.

@@ -33,6 +33,7 @@ pub mod nodes;
 mod patient;
 mod reshape;
 pub mod session;
+mod timeouts;
 mod watch;
 pub mod workload;
 
@@ -50,6 +51,7 @@ use pinion_wal::crypto::{KeyRing, Keys};
 use pinion_wal::disk::sim::{Faults, PATTERNS, SimDisk};
 pub use reshape::{changes_ranges, runs_scheduler};
 use session::{Histories, Mix, Session};
+pub use timeouts::changes_election_timeout;
 
 /// Opens a node on a simulated disk: the seam between the simulator and what it simulates.
 pub trait Opener {

@@ -9,7 +9,7 @@
 //! Clients increment a counter either with one command or with WATCH, a read and a transaction.
 //!
 //! Five of 13 seeds also run one [workload](super::workload). In two of seven seeds, ranges are split,
-//! merged and moved meanwhile. In one of five, replicas serve the reads of all clients, and half
+//! merged and moved meanwhile, and in a fifth of those the election timeout changes. In one of five, replicas serve the reads of all clients, and half
 //! of these clusters have a read replica.
 
 use pinion_command::command::ReadMode;
@@ -28,6 +28,7 @@ use super::load::{Load, workload_of};
 use super::patient::Patient;
 use super::reshape::{self, Reshaper, changes_ranges};
 use super::session::{number_of, shared_key};
+use super::timeouts::{TimeoutChanger, changes_election_timeout};
 use super::watch::Watch;
 use super::workload::Kind;
 use crate::mirror;
@@ -199,6 +200,7 @@ pub fn run_with_coverage(plan: &Plan) -> Result<(Report, Counts), String> {
         report: Report::default(),
     };
     let mut disturber = Disturber::new(plan);
+    let mut timeouts = changes_election_timeout(plan.seed).then(|| TimeoutChanger::new(plan.seed));
     while !disturber.is_over(run.patient.cluster.now()) {
         run.patient.end_due(run.patient.cluster.now());
         disturber.disturb(&mut run.patient, run.report.done, &mut run.report)?;
@@ -211,12 +213,14 @@ pub fn run_with_coverage(plan: &Plan) -> Result<(Report, Counts), String> {
             }
         }
         run.reshaper.iter_mut().for_each(|reshaper| reshaper.step(&mut run.patient));
+        timeouts.iter_mut().for_each(|changer| changer.step(&mut run.patient.cluster));
         run.pass_moment()?;
     }
     run.heal()?;
     run.wait_for_retirements()?;
     let mut coverage = run.audit()?;
     run.judge()?;
+    timeouts.iter().for_each(|changer| coverage.join(&changer.counts));
     if let Some(reshaper) = &mut run.reshaper {
         reshaper.observe(&run.patient.cluster);
         coverage.join(&reshaper.counts());

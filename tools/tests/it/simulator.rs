@@ -3,7 +3,8 @@
 use pinion_simulator::campaign::Clusters;
 use pinion_simulator::workload::Kind;
 use pinion_simulator::{
-    Counts, Report, broken, changes_ranges, mixed, nodes, run_seed, runs_scheduler, workload_of,
+    Counts, Report, broken, changes_election_timeout, changes_ranges, mixed, nodes, run_seed, runs_scheduler,
+    workload_of,
 };
 use pinion_wal::seeds::{Seeds, seed};
 
@@ -239,6 +240,33 @@ fn bugs_of_replica_reads_are_caught() {
     ] {
         assert_workload_catches(Kind::Reads, bug, &["stale value"]);
     }
+}
+
+fn seeds_of_election_timeouts() -> impl Iterator<Item = u64> {
+    (1..).filter(|&seed| changes_election_timeout(seed))
+}
+
+/// L1
+#[test]
+fn leases_stay_safe_while_the_election_timeout_changes_under_faults() {
+    let mut total = Counts::default();
+    for seed in seeds_of_election_timeouts().take(2) {
+        let outcome = nodes::run_with_coverage(&nodes::draw(seed));
+        total.join(&outcome.unwrap_or_else(|anomaly| panic!("--cluster, seed {seed}: {anomaly}")).1);
+    }
+    for situation in ["timeouts_raised", "timeouts_lowered", "timeouts_differed"] {
+        assert!(total.get(situation) >= 1, "{situation} is too rare: {total}");
+    }
+}
+
+/// L1
+#[cfg(debug_assertions)]
+#[test]
+fn a_lease_that_grows_with_the_election_timeout_is_caught() {
+    pinion_wal::planted::plant("lease-follows-election-timeout");
+    let caught = seeds_of_election_timeouts().take(4).find_map(|seed| nodes::run(&nodes::draw(seed)).err());
+    pinion_wal::planted::plant("");
+    assert!(caught.as_ref().is_some_and(|report| report.contains("lease")), "{caught:?}");
 }
 
 /// The first cluster seeds that change ranges beside transactions.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, FIRST_EPOCH, GroupRecord, HandOver, Job, NodeRecord, Phase, Voters};
-use crate::catalog::settings::Setting;
+use crate::catalog::settings::{ELECTION_TIMEOUT, Setting};
 use crate::limits::{DATA_GROUPS_MAX, ENDED_JOBS_KEPT, JOBS_MAX, MEMBERS_MAX, REASON_CHARS_MAX, VOTERS_MIN};
 use crate::members::{Level, Members};
 use crate::{NodeId, SLOT_COUNT};
@@ -66,7 +66,7 @@ pub enum Request {
 pub enum Refusal {
     /// M1.
     #[error(
-        "ranges change only at feature level 1: the cluster enables it once every node is running and upgraded"
+        "ranges change only at feature level 1, and election-timeout at level 2: the cluster enables a level once every node is running and upgraded"
     )]
     Level,
     /// The slot cannot be a boundary.
@@ -220,6 +220,11 @@ impl Catalog {
                 (group, None, to_new_group(slots_of(group)?))
             }
             Request::Abandon { job } => return self.abandon(job, reason, now_ms),
+            Request::Set { ref name, .. }
+                if name == ELECTION_TIMEOUT && members.level < Level::ELECTION_TIMEOUT =>
+            {
+                return Err(Refusal::Level);
+            }
             Request::Set { ref name, value } => return self.set(name, value).map(|()| 0),
             Request::Decommission { node, is_leaving } => {
                 member(node)?;

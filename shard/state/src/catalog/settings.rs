@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{JOBS_MAX, PEERS_MAX, REPLICATION_FACTOR};
+use crate::limits::{
+    ELECTION_TICKS, ELECTION_TIMEOUT_MS_MAX, JOBS_MAX, PEERS_MAX, REPLICATION_FACTOR, TICK_MS,
+};
 
 /// A kind of decision, in the order of priority. Each kind has a limit on its running jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -78,6 +80,11 @@ pub struct Setting {
     pub help: &'static str,
 }
 
+/// The name of the only setting that needs feature level 2.
+#[doc(hidden)]
+pub const ELECTION_TIMEOUT: &str = "election-timeout";
+
+const ELECTION_MS: u64 = ELECTION_TICKS as u64 * TICK_MS;
 const DAY_MS: u64 = 86_400_000;
 
 const fn setting(
@@ -96,7 +103,7 @@ const fn jobs(name: &'static str, default: u64, help: &'static str) -> Setting {
 
 /// All cluster-wide settings. The limits of the [kinds](Kind) come last, in their order.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 10 + KINDS] = [
+pub static SETTINGS: [Setting; 11 + KINDS] = [
     setting("scheduler", Unit::Switch, Some(1), [0, 1], "whether the scheduler starts jobs"),
     setting("replication-factor", Unit::Count, None, [REPLICATION_FACTOR as u64, PEERS_MAX as u64 + 1], "voters of each data group"),
     setting("split-bytes", Unit::Bytes, Some(1 << 30), [64 << 10, 1 << 50], "a larger range is split"),
@@ -107,6 +114,7 @@ pub static SETTINGS: [Setting; 10 + KINDS] = [
     setting("report-interval", Unit::Millis, Some(10_000), [100, 600_000], "how often nodes report and the scheduler plans"),
     setting("free-bytes-min", Unit::Bytes, Some(512 << 20), [0, 1 << 50], "the disk space that a job must leave free"),
     setting("moves-per-node", Unit::Count, Some(2), [1, JOBS_MAX as u64], "replicas that one node receives at a time"),
+    setting(ELECTION_TIMEOUT, Unit::Millis, Some(ELECTION_MS), [ELECTION_MS, ELECTION_TIMEOUT_MS_MAX], "a leader is replaced after this much silence"),
     jobs("abandon-jobs", 16, "jobs abandoned per interval because they wait for a dead or full node"),
     jobs("repair-jobs", 16, "jobs that replace lost replicas or follow the replication factor"),
     jobs("zone-jobs", 4, "jobs that spread replicas over zones"),

@@ -21,6 +21,8 @@ impl Level {
     /// Nodes tell each other which channels have subscribers.
     #[doc(hidden)]
     pub const FILTERS: Self = Self(2);
+    /// The election timeout is a cluster-wide setting.
+    pub(crate) const ELECTION_TIMEOUT: Self = Self(2);
     /// The highest that this program has.
     pub const OWN: Self = Self::LONG_MEMBERS;
 
