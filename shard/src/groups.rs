@@ -20,6 +20,7 @@ mod counting;
 mod duties;
 mod env;
 mod error;
+mod fetching;
 mod fitness;
 mod jobs;
 mod laggards;
@@ -520,8 +521,9 @@ impl Groups {
     fn read_time(&mut self) {
         let time_ms = self.env.word.time_ms(self.env.now.mono);
         self.env.fetched.set_here(time_ms.is_some());
-        if let Some(time_ms) = time_ms.or_else(|| self.time_without_oracle()) {
-            self.learn_time(time_ms);
+        match time_ms.or_else(|| self.time_without_oracle()) {
+            Some(time_ms) => self.learn_time(time_ms),
+            None => self.collect_timestamps(),
         }
     }
 

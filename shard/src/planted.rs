@@ -24,6 +24,8 @@
 //! | `late-timeout-now` | a lease that ended with a transfer is renewed in the same term, though the word to take over may still arrive |
 //! | `vote-after-restart` | a replica gives its vote as soon as it has started, whatever lease it may have confirmed |
 //! | `left-over-timestamps-used` | timestamps that were fetched from another node stamp work that came later |
+//! | `late-core-joins-request` | a core gets timestamps from a request that was sent before it asked |
+//! | `requests-not-combined` | a core asks for timestamps although its node has a request in flight |
 //! | `read-before-own-entry` | reads are answered as soon as the lease holds |
 //! | `replica-reads-before-apply` | a replica serves reads before it has applied what its leader vouched for |
 //! | `replica-reads-newest-state` | a replica reads its newest state instead of the vouched one |
@@ -245,6 +247,14 @@ mod tests {
             (
                 "left-over-timestamps-used",
                 &["clock::fetched::tests::a_range_serves_what_came_before_it_was_asked_for"],
+            ),
+            (
+                "late-core-joins-request",
+                &["clock::combiner::tests::a_demand_is_served_only_by_a_later_request"],
+            ),
+            (
+                "requests-not-combined",
+                &["simulation::cluster::timestamps::a_node_has_one_request_for_timestamps_in_flight"],
             ),
             ("stale-condition-believed", &["group::tests::an_answer_from_before_an_adoption_proves_no_rows"]),
             ("two-changes-at-a-time", &["consensus::node::tests::one_change_is_under_way_at_a_time"]),

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use board::Board;
 
 use crate::CoreId;
+use crate::clock::Combiner;
 use crate::consensus::peer::Pulse;
 use crate::limits::CORES_MAX;
 use crate::membership::members::{Level, Members};
@@ -27,6 +28,7 @@ pub struct Register {
     /// By core: the version of the last list whose new members have copies of all that only this node had.
     copied: Mutex<BTreeMap<CoreId, u64>>,
     pub(crate) board: Board,
+    pub(crate) combiner: Combiner,
     #[doc(hidden)]
     pub starts: starts::Starts,
     #[doc(hidden)]
@@ -45,6 +47,7 @@ impl Register {
             pulses: Mutex::default(),
             copied: Mutex::default(),
             board: Board::default(),
+            combiner: Combiner::default(),
             starts: starts::Starts::default(),
             accounts: accounts::SharedAccounts::default(),
         }

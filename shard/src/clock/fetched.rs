@@ -1,47 +1,45 @@
 //! Timestamps that a core fetches from the oracle of another node.
 //!
 //! A range may be used only for work that had come before it was asked for: then the order of timestamps never
-//! contradicts real time, however long the answer takes. What nobody used of it is discarded when the next one comes. One
-//! fetch is under way at a time, for all groups of the core.
+//! contradicts real time, however long the answer takes. What nobody used of it is discarded when the next one comes. The
+//! [`Combiner`] makes the requests, for all cores of the node.
 
 use std::cell::Cell;
 
 use pinion_lsm::Timestamp;
 use pinion_wal::{Mono, planted};
 
+use super::Combiner;
 use super::word::{Issued, NoTime};
-use crate::limits::{ASK_AGAIN_MS, TIME_AGE_MS_MAX};
+use crate::CoreId;
+use crate::limits::TIME_AGE_MS_MAX;
 
-/// See the module page.
+/// The timestamps that one core needs, and those that it has.
 #[derive(Debug, Default)]
 pub(crate) struct Fetched {
+    /// Tells the requests of this start from those of earlier ones, whose answers may still come.
+    pub seed: u64,
     /// Timestamps that were asked for in this turn and not had.
     wanted: Cell<u64>,
-    asked: Cell<Option<Asked>>,
+    /// Whether it has made a demand since it last collected a range.
+    has_demanded: Cell<bool>,
     range: Cell<Option<Range>>,
-    next_number: Cell<u64>,
     /// The oracle is on this node, and tells the time: nothing need be fetched.
     is_here: Cell<bool>,
 }
 
+/// The unused timestamps from `next` to `end`. They may stamp work that had arrived by `asked_at`.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
-    number: u64,
-    at: Mono,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Range {
-    next: u64,
-    end: u64,
-    time_ms: u64,
-    asked_at: Mono,
+pub(super) struct Range {
+    pub next: u64,
+    pub end: u64,
+    pub time_ms: u64,
+    pub asked_at: Mono,
 }
 
 impl Fetched {
-    /// `seed` tells the asks of this start from those of earlier ones, whose answers may still come.
     pub fn new(seed: u64) -> Self {
-        Self { next_number: Cell::new(seed), ..Self::default() }
+        Self { seed, ..Self::default() }
     }
 
     /// Takes timestamps for work of which the last came at `since`.
@@ -86,35 +84,23 @@ impl Fetched {
         self.wanted.set(self.wanted.get().saturating_add(count));
     }
 
-    /// Nobody can be asked.
-    pub fn want_nothing(&self) {
-        self.wanted.set(0);
+    /// How many were needed in this turn. Call it once, at the end of the turn.
+    pub fn take_wanted(&self) -> u64 {
+        self.wanted.take()
     }
 
-    /// Number and count of what is to be asked for at `now`, if something is. Called once at the end of a turn.
-    pub fn ask(&self, now: Mono) -> Option<(u64, u64)> {
-        let wanted = self.wanted.take();
-        if wanted == 0 || self.ask_again_at().is_some_and(|at| now < at) {
-            return None;
-        }
-        let number = self.next_number.get().wrapping_add(1);
-        self.next_number.set(number);
-        self.asked.set(Some(Asked { number, at: now }));
-        Some((number, wanted))
+    /// Demands timestamps for the work that has arrived by `now`.
+    pub fn demand(&self, combiner: &Combiner, core: CoreId, count: u64, now: Mono) {
+        self.has_demanded.set(true);
+        combiner.demand(core, count, now);
     }
 
-    /// When an ask that is under way is given up.
-    fn ask_again_at(&self) -> Option<Mono> {
-        self.asked.get().map(|asked| asked.at.plus_millis(ASK_AGAIN_MS))
-    }
-
-    /// The answer to ask `number`. Answers whether it was waited for.
-    pub fn granted(&self, number: u64, base: Timestamp, count: u64, time_ms: u64) -> bool {
-        let Some(asked) = self.asked.get().filter(|asked| asked.number == number) else { return false };
-        let Some(end) = base.0.checked_add(count) else { return false };
-        self.asked.set(None);
-        self.range.set(Some(Range { next: base.0, end, time_ms, asked_at: asked.at }));
-        true
+    /// Replaces the range if a new one has arrived, and returns the oracle's time that came with it.
+    pub fn collect(&self, combiner: &Combiner, core: CoreId) -> Option<u64> {
+        let range = self.has_demanded.get().then(|| combiner.collect(core))??;
+        self.has_demanded.set(false);
+        self.range.set(Some(range));
+        Some(range.time_ms)
     }
 }
 
@@ -129,23 +115,17 @@ mod tests {
     /// T1: what is fetched serves work that came before it was asked for, and nothing later.
     #[test]
     fn a_range_serves_what_came_before_it_was_asked_for() {
-        let fetched = Fetched::default();
+        let (fetched, combiner, core) = (Fetched::default(), Combiner::default(), CoreId(0));
         assert!(fetched.take(3, ms(10)).is_err() && fetched.take(2, ms(11)).is_err());
-        let (number, count) = fetched.ask(ms(11)).expect("five are needed");
-        assert_eq!(count, 5);
-        assert!(fetched.take(4, ms(12)).is_err());
-        assert_eq!(fetched.ask(ms(12)), None, "one is under way");
-        assert!(!fetched.granted(number + 1, Timestamp(900), 5, 7), "nobody asked");
-        assert!(fetched.granted(number, Timestamp(100), 5, 7));
-        assert!(!fetched.granted(number, Timestamp(200), 5, 7), "told twice");
+        fetched.demand(&combiner, core, fetched.take_wanted(), ms(11));
+        let (number, count) = combiner.request(0, ms(12)).expect("five are needed");
+        assert_eq!((count, fetched.collect(&combiner, core)), (5, None));
+        assert!(combiner.divide(number, Issued { base: Timestamp(100), time_ms: 7 }, count, drop));
+        assert_eq!(fetched.collect(&combiner, core), Some(7));
         assert_eq!(fetched.take(3, ms(10)), Ok(Issued { base: Timestamp(100), time_ms: 7 }));
         assert!(fetched.take(1, ms(12)).is_err(), "it came later");
         assert!(fetched.take(3, ms(11)).is_err(), "there are two");
         assert_eq!(fetched.take(2, ms(11)), Ok(Issued { base: Timestamp(103), time_ms: 7 }));
-        let (again, count) = fetched.ask(ms(13)).expect("four are needed");
-        assert!(again > number && count == 4);
-        fetched.want(1);
-        assert!(fetched.ask(ms(13 + ASK_AGAIN_MS)).is_some(), "an answer may be lost");
-        assert!(!fetched.granted(again, Timestamp(300), 4, 8), "it is not waited for any more");
+        assert_eq!(fetched.take_wanted(), 4);
     }
 }

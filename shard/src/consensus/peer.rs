@@ -137,7 +137,7 @@ pub(crate) enum Said {
     },
     /// Many of them in short.
     Heartbeats(Heartbeats),
-    /// A core asks the oracle for timestamps.
+    /// A node asks the oracle for timestamps.
     Ask(Ask),
     /// The oracle's answer.
     Grant(Grant),
@@ -293,12 +293,13 @@ pub(crate) struct Piece {
     pub bytes: u32,
 }
 
-/// A core asks for `count` timestamps.
+/// A node asks for `count` timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ask {
     pub node: NodeId,
+    /// The core that takes the answer.
     pub core: CoreId,
-    /// Chosen by the core, and told back.
+    /// Chosen by the node, and repeated in the answer.
     pub number: u64,
     pub count: u64,
 }

@@ -37,7 +37,10 @@ impl Groups {
 
     /// A core that has to take a turn, because this one has changed what they share.
     pub fn next_to_wake(&mut self) -> Option<CoreId> {
-        self.env.view.to_wake = self.env.view.to_wake.checked_sub(1)?;
+        let Some(next) = self.env.view.to_wake.checked_sub(1) else {
+            return self.env.view.granted_time.pop();
+        };
+        self.env.view.to_wake = next;
         Some(CoreId(self.env.view.to_wake))
             .filter(|core| *core != self.env.core)
             .or_else(|| self.next_to_wake())

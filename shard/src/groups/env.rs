@@ -45,6 +45,8 @@ pub(super) struct View {
     pub posted: Posted,
     /// The cores below this number are to be woken.
     pub to_wake: u16,
+    /// So are these, whose timestamps have arrived.
+    pub granted_time: Vec<CoreId>,
     /// When a job needs the next turn.
     pub next_look: Option<Mono>,
 }

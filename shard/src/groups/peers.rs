@@ -1,4 +1,4 @@
-//! The groups of a core among replicas on other nodes: frames that come and go, ticks, leases, and time from afar.
+//! The groups of a core among replicas on other nodes: frames that come and go, ticks and leases.
 //!
 //! Frames of a turn are taken in between [`Groups::begin`] and [`Groups::turn`]; those that leave are to be sent after it
 //! ([`Groups::take_outgoing`]). What promises that something is on this disk leaves when it is.
@@ -14,9 +14,7 @@ use super::snapshots::Pieces;
 use super::{Groups, Member};
 use crate::clock::{Gauge, Walls};
 use crate::consensus::node::{Misuse, Ready};
-use crate::consensus::peer::{
-    Ask, Beat, Condition, Frame, Grant, Heartbeats, Outgoing, Role, Said, is_answer,
-};
+use crate::consensus::peer::{Beat, Condition, Frame, Heartbeats, Outgoing, Role, Said, is_answer};
 use crate::group::Led;
 use crate::limits::{CONTRADICTION_TOLD_MS, ELECTION_TICKS, FRAME_BEATS_MAX, TICK_MS, UNAPPLIED_BYTES_MAX};
 use crate::membership::members::Members;
@@ -37,6 +35,8 @@ pub(super) struct Peers {
     pub outgoing: Vec<Outgoing>,
     /// The voting members to which this core has no link.
     pub unreachable: Vec<NodeId>,
+    /// Whether the oracle has answered in this turn, so that the node's next request may leave.
+    pub was_granted_time: bool,
     pub walls: Walls,
     pub gauge: Gauge,
     /// When people were last told of a message that contradicts a log.
@@ -61,6 +61,7 @@ impl Peers {
             life,
             outgoing: Vec::new(),
             unreachable: Vec::new(),
+            was_granted_time: false,
             walls: Walls::default(),
             gauge: Gauge::default(),
             contradicted: None,
@@ -144,11 +145,7 @@ impl Groups {
             Said::Vouch(vouch) => self.hear_vouch(vouch),
             Said::Rest(rest) => self.receive_rest(&rest, out),
             Said::Pulse(pulse) => self.env.peers.register.hear(pulse),
-            Said::Grant(Grant { number, base, count, time_ms, .. }) => {
-                if self.env.fetched.granted(number, base, count, time_ms) {
-                    self.learn_time(time_ms);
-                }
-            }
+            Said::Grant(grant) => self.take_grant(grant),
         }
     }
 
@@ -332,49 +329,6 @@ impl Groups {
         }
         if sent.is_some() {
             self.give_notice(at);
-        }
-    }
-
-    /// Tells the cores of this node who keeps the clock, and asks it for the time if somebody waits for that.
-    pub(super) fn ask_for_time(&mut self) {
-        if !self.env.peers.has_company() {
-            return self.env.fetched.want_nothing();
-        }
-        if let Some(clock) = self.member(CLOCK_GROUP) {
-            self.env.word.set_keeper(clock.group.led().by.map_or(0, |node| node.0));
-        }
-        if self.env.word.keeper() == self.env.layout.node.0 {
-            return self.env.fetched.want_nothing();
-        }
-        if let Some((number, count)) = self.env.fetched.ask(self.env.now.mono) {
-            // Who is not known is looked for: others do not answer.
-            let own = self.env.layout.node;
-            let others = self
-                .env
-                .peers
-                .members
-                .replicas
-                .iter()
-                .map(|replica| replica.node())
-                .filter(|node| *node != own);
-            let any = || others.clone().nth(number as usize % others.clone().count().max(1));
-            let known = Some(NodeId(self.env.word.keeper())).filter(|keeper| keeper.0 != 0);
-            let Some(keeper) = known.or_else(any) else {
-                return;
-            };
-            let ask = Ask { node: self.env.layout.node, core: self.env.core, number, count };
-            self.env.peers.outgoing.push(Said::Ask(ask).to(keeper));
-        }
-    }
-
-    /// Gives timestamps of this node's oracle away. Without any nothing is said: the other core asks again.
-    fn answer_ask(&mut self, Ask { node, core, number, count }: Ask) {
-        if count == 0 {
-            return;
-        }
-        if let Ok(issued) = self.env.word.take(count, self.env.now.mono) {
-            let grant = Grant { core, number, base: issued.base, count, time_ms: issued.time_ms };
-            self.env.peers.outgoing.push(Said::Grant(grant).to(node));
         }
     }
 

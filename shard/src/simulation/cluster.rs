@@ -22,6 +22,8 @@ mod rounds;
 mod sleep;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod timestamps;
 mod topology;
 #[cfg(test)]
 mod transcripts;
