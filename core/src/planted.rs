@@ -30,6 +30,7 @@
 //! | `object-name-not-synced` | the name of an object file is not synced |
 //! | `object-read-before-sync` | an object file can be read before its name is durable |
 //! | `volume-not-synced` | a link points to a file whose name on its volume is not durable |
+//! | `copy-takes-volumes` | an independent copy of a data directory adopts the volumes of its original |
 //! | `separated-links-stay` | links that a copy has separated count as links to different files |
 //! | `orphans-removed-at-once` | files on volumes that have no link are removed although groups are damaged |
 //! | `directory-not-locked` | a server uses a data directory without locking it |

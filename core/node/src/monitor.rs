@@ -72,7 +72,9 @@ pub(crate) fn start(
             (conditions.space, conditions.volumes) = (of_data, of_volumes);
         }
         let of_tables: Option<Vec<_>> = volumes.table_file_systems(&root).map(space).collect();
-        let is_near = of_tables.is_some_and(|spaces| reserve.follow(&spaces));
+        let of_logs = volumes.all().skip(volumes.tables().len()).map(|volume| &volume.dir);
+        let fixed = Vec::from_iter(std::iter::once(&root).chain(of_logs).filter_map(space));
+        let is_near = of_tables.is_some_and(|tables| reserve.follow(&tables, &fixed));
         std::thread::sleep(if is_near { SHORT_INTERVAL } else { INTERVAL });
     };
     std::thread::Builder::new().name("monitor".to_owned()).spawn::<_, ()>(run).map(drop)

@@ -277,7 +277,7 @@ fn open_volumes(
     let [tables, logs] = ["table-dirs", "wal-dirs"].map(|setting| config.directories(setting));
     let opened = volumes::open(directory.path(), &tables, &logs).map_err(NodeError::Start)?;
     if opened.moved_segments > 0 {
-        say(&format!("moved {} log segments, because wal-dirs has changed", opened.moved_segments));
+        say(&format!("moved {} log segments to their disks", opened.moved_segments));
     }
     Ok(opened)
 }

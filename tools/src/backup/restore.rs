@@ -129,7 +129,7 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     write_file(dir, MARKER, &serde_json::json!([name, groups]).to_string()).map_err(unwritable)?;
     let stopped = |why: &dyn std::fmt::Display| {
         format!(
-            "{why}. The restore is incomplete, and no server opens {shown}. Fix the cause and run this command again, or empty the directory and choose an earlier point with --at"
+            "{why}. The restore is incomplete, and no server opens {shown}. Fix the cause and run this command again, or empty the directory and choose an earlier point with --at. Empty those in --table-dirs too"
         )
     };
     let (cluster, node) =

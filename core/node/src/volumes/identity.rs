@@ -23,6 +23,8 @@ use super::{normalized, random, sync_dir};
 
 /// The file in the data directory that lists its volumes.
 pub const RECORD: &str = "VOLUMES";
+/// A symbolic link to the record. It is a regular file in a copy that has followed all links, and so needs no volume.
+const WITNESS: &str = "VOLUMES.link";
 /// The file in a volume that names its data directory.
 pub(super) const MARKER: &str = "VOLUME";
 
@@ -44,8 +46,19 @@ struct Marker {
 }
 
 impl Record {
+    /// An independent copy has no record, because the volumes still belong to its original.
     pub fn load(data_dir: &Path) -> Result<Option<Self>, String> {
-        load(&data_dir.join(RECORD))
+        let is_copy = fs::symlink_metadata(data_dir.join(WITNESS)).is_ok_and(|it| it.is_file());
+        if is_copy && !pinion_wal::planted::is("copy-takes-volumes") {
+            Ok(None)
+        } else {
+            load(&data_dir.join(RECORD))
+        }
+    }
+
+    /// Whether a data directory has volumes, even if its record is lost.
+    pub fn is_expected(data_dir: &Path) -> bool {
+        data_dir.join(WITNESS).is_symlink()
     }
 }
 
@@ -123,7 +136,7 @@ impl Identities {
         let (own, other) = (&self.data_dir, &marker.data_dir);
         if marker.id != self.record.id {
             return Err(format!(
-                "the disk at {path} belongs to another node, with the data directory {other}. Mount the disk of {own} there"
+                "the disk at {path} belongs to another node, whose data directory was {other}. Mount this node's disk there"
             ));
         }
         if marker.path != path {
@@ -135,7 +148,7 @@ impl Identities {
         let is_original = |record: Record| record.id == marker.id && !is_same_directory(own, other);
         if Record::load(Path::new(other)).ok().flatten().is_some_and(is_original) {
             return Err(format!(
-                "{own} is a copy of {other}, and would share its files in {path}. For an independent copy, use cp -rL, \
+                "{own} is a copy of {other}, and would share its files in {path}. For an independent copy, use cp -aL, \
                  and list no directories of the original. To move the data directory, rename or delete the original"
             ));
         }
@@ -164,11 +177,14 @@ impl Identities {
         })?;
         let ignored = [MARKER, &temporary(MARKER), "lost+found"].map(std::ffi::OsString::from);
         let content = names.iter().find(|name| !ignored.contains(name));
+        // An empty data directory may be a missing mount, and its node may still count on this volume.
+        let has_node = Path::new(&self.data_dir).join(pinion_shard::layout::FILE).exists();
+        let is_own = |marker: &Marker| marker.data_dir == self.data_dir && (marker.start == 0 || has_node);
         match (marker, content) {
-            (Some(marker), _) if content.is_some() || marker.data_dir != self.data_dir => Err(format!(
-                "{path} was used as {} by a node with the data directory {}. Check the mounts. If that node's data is no \
-                 longer needed, empty {path}",
-                marker.path, marker.data_dir
+            (Some(marker), _) if content.is_some() || !is_own(marker) => Err(format!(
+                "{path} has files from an earlier use with the data directory {}. Check the mounts, also that of the \
+                 data directory. If those files are no longer needed, empty {path}",
+                marker.data_dir
             )),
             (_, Some(name)) => {
                 Err(format!("{path} is not empty: it has {}. Choose an empty directory", name.display()))
@@ -188,7 +204,8 @@ impl Identities {
             Err((_, cause)) if is_full(&cause) && self.new.is_empty() => return Ok(()),
             stored => stored.map_err(failed)?,
         }
-        let raised = self.mark(&self.record.volumes, last + 1).and_then(|()| {
+        let witnessed = add_witness(data_dir).map_err(|cause| (self.data_dir.clone(), cause));
+        let raised = witnessed.and_then(|()| self.mark(&self.record.volumes, last + 1)).and_then(|()| {
             self.record.starts = last + 1..=last + 1;
             self.store(data_dir)
         });
@@ -198,7 +215,9 @@ impl Identities {
     /// Forgets the volumes that are not listed. No link may point to them any more.
     pub fn keep_only(&mut self, data_dir: &Path, listed: &BTreeSet<String>) -> Result<(), String> {
         let written = if listed.is_empty() {
-            let removed = fs::remove_file(data_dir.join(RECORD)).and_then(|()| sync_dir(data_dir));
+            let _ = fs::remove_file(data_dir.join(WITNESS));
+            let _ = fs::remove_file(data_dir.join(RECORD));
+            let removed = sync_dir(data_dir);
             removed.map_err(|cause| (self.data_dir.clone(), cause))
         } else if self.record.volumes != *listed {
             self.record.volumes.clone_from(listed);
@@ -220,6 +239,15 @@ impl Identities {
     fn store(&self, data_dir: &Path) -> Result<(), (String, io::Error)> {
         store(data_dir, RECORD, &self.record).map_err(|cause| (self.data_dir.clone(), cause))
     }
+}
+
+fn add_witness(data_dir: &Path) -> io::Result<()> {
+    if Record::is_expected(data_dir) {
+        return Ok(());
+    }
+    let _ = fs::remove_file(data_dir.join(WITNESS));
+    std::os::unix::fs::symlink(RECORD, data_dir.join(WITNESS))?;
+    sync_dir(data_dir)
 }
 
 fn is_full(cause: &io::Error) -> bool {

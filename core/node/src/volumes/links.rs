@@ -15,10 +15,10 @@ use super::sync_dir;
 
 /// The deepest links are in the tree of a checkpoint. The margin is for trees that an operator has set aside.
 const DEPTH_MAX: u32 = 5;
-/// Directories of the data directory that never have links.
+/// These directories never have links. Nor do hidden ones count, such as the snapshots of a file system.
 const SKIPPED: [&str; 2] = ["lost+found", "objects"];
 /// The name of a file or link until it replaces another one in its directory.
-const REPLACEMENT: &str = "replacement";
+const REPLACEMENT: &str = "pinion-replacement";
 const COPY_BYTES: usize = 1 << 20;
 
 /// The paths of the links to one file, relative to the data directory.
@@ -60,7 +60,7 @@ impl Links {
             let content = if kind.is_symlink() { Some(fs::read_link(entry.path())?) } else { None };
             let content = content.as_deref().and_then(Path::to_str);
             let target = content.and_then(split_target);
-            if name == REPLACEMENT && !kind.is_dir() && dir != Path::new("") {
+            if name == REPLACEMENT && !kind.is_dir() {
                 self.replacements.push(path);
                 continue;
             }
@@ -74,7 +74,7 @@ impl Links {
                     .entry(file.to_owned())
                     .or_default()
                     .push(path);
-            } else if !kind.is_file() && !SKIPPED.iter().any(|it| name == *it) && entry.path().is_dir() {
+            } else if !kind.is_file() && !is_skipped(&name) && entry.path().is_dir() {
                 dirs.push(path);
             }
         }
@@ -90,10 +90,9 @@ impl Links {
         self.files.contains_key(volume)
     }
 
-    /// Whether a volume has files that [`Links::move_segments`] does not move.
-    pub fn has_tables_on(&self, volume: &str) -> bool {
-        let mut names = self.files.get(volume).into_iter().flat_map(BTreeMap::values).flatten();
-        names.any(|path| !path.to_str().is_some_and(is_segment))
+    /// A link to a volume whose file [`Links::move_segments`] does not move.
+    pub fn fixed_file_on(&self, volume: &str) -> Option<&PathBuf> {
+        self.files.get(volume)?.values().flatten().find(|path| !path.to_str().is_some_and(is_segment))
     }
 
     /// Whether links point to a volume, and it has all of their files.
@@ -156,6 +155,10 @@ impl Links {
         }
         Ok(moved)
     }
+}
+
+fn is_skipped(name: &OsStr) -> bool {
+    name.as_bytes().starts_with(b".") || SKIPPED.iter().any(|it| name == *it)
 }
 
 fn join(first: &Path, other: &Path) -> io::Result<()> {

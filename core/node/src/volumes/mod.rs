@@ -52,8 +52,11 @@ impl Opened {
 /// # Errors
 /// A sentence that names the volume that is missing or wrong, and the remedy.
 pub fn check(data_dir: &Path) -> Result<(), String> {
-    let Some(record) = Record::load(data_dir)? else { return Ok(()) };
-    Identities::verify(data_dir, Some(record), &Links::find(data_dir)?, &BTreeSet::new()).map(drop)
+    let record = Record::load(data_dir)?;
+    if record.is_none() && !Record::is_expected(data_dir) {
+        return Ok(());
+    }
+    Identities::verify(data_dir, record, &Links::find(data_dir)?, &BTreeSet::new()).map(drop)
 }
 
 /// Checks and locks the volumes, adopts new ones, and moves each log to its disk. The caller holds the data directory.
@@ -62,16 +65,23 @@ pub fn check(data_dir: &Path) -> Result<(), String> {
 /// A sentence that names the volume that cannot be used, and the remedy.
 pub fn open(data_dir: &Path, table_dirs: &[PathBuf], wal_dirs: &[PathBuf]) -> Result<Opened, String> {
     let record = Record::load(data_dir)?;
-    if record.is_none() && table_dirs.is_empty() && wal_dirs.is_empty() {
+    if record.is_none() && !Record::is_expected(data_dir) && table_dirs.is_empty() && wal_dirs.is_empty() {
         return Ok(Opened::default());
     }
     let (tables, logs) = (absolute(table_dirs, "table-dirs")?, absolute(wal_dirs, "wal-dirs")?);
     let listed: BTreeSet<String> = tables.iter().chain(&logs).cloned().collect_tree();
     let mut links = Links::find(data_dir)?;
-    if let Some(path) = links.volumes().find(|path| !listed.contains(*path) && links.has_tables_on(path)) {
+    let mut unlisted = links.volumes().filter(|path| !listed.contains(*path));
+    if let Some((path, link)) = unlisted.find_map(|path| Some((path, links.fixed_file_on(path)?))) {
+        let remedy = if link.to_string_lossy().starts_with("lost-") {
+            "List that directory again, or delete the lost-* directories that a recovery has left"
+        } else {
+            "Add that directory to table-dirs"
+        };
         return Err(format!(
-            "the data directory {} has tables in {path}. Add that directory to table-dirs",
-            data_dir.display()
+            "the data directory {} has files in {path}, such as {}. {remedy}",
+            data_dir.display(),
+            link.display()
         ));
     }
     let mut identities = Identities::verify(data_dir, record, &links, &listed)?;

@@ -120,8 +120,8 @@ fn a_missing_swapped_or_foreign_volume_is_refused_by_name() {
     site.assert_refused(site.open(&["a", "b"], &[]), "the disk at $/a belongs to another node");
     site.rename("a", "c");
     site.rename("away", "a");
-    site.assert_refused(site.open(&["a", "b", "c"], &[]), "by a node with the data directory $/other");
-    site.assert_refused(site.open(&["a"], &[]), "has tables in $/b");
+    site.assert_refused(site.open(&["a", "b", "c"], &[]), "earlier use with the data directory $/other");
+    site.assert_refused(site.open(&["a"], &[]), "has files in $/b, such as tree-1/");
 
     assert_eq!(site.open(&["b", "a"], &[]).unwrap().remove_orphans(), 0);
     site.assert_tables("data/tree-1");
@@ -170,7 +170,11 @@ fn older_copies_of_volumes_are_refused() {
 #[test]
 fn a_copy_that_follows_links_is_independent() {
     let site = with_tables("independent");
-    site.copy("-rL", "data", "copy");
+    site.copy("-aL", "data", "copy");
+    // The original is set aside, and must stay whole.
+    site.rename("data", "original");
+    site.assert_refused(site.open_at("copy", &["a", "b"], &[]), "$/a has files from an earlier use");
+    site.rename("original", "data");
     site.open_at("copy", &["c"], &[]).unwrap();
     site.open(&["a", "b"], &[]).unwrap();
     fs::remove_dir_all(site.path("a")).unwrap();
@@ -241,7 +245,7 @@ fn log_segments_follow_the_setting() {
     for name in segments.iter().chain(&["log-0000/HEAD"]) {
         fs::write(site.path("data").join(name), name).unwrap();
     }
-    symlink("/nowhere", site.path("data/log-0000/replacement")).unwrap();
+    symlink("/nowhere", site.path("data/log-0000/pinion-replacement")).unwrap();
     for (logs, moved, files) in [
         (&["a"][..], 3, [3, 0]),
         (&["a"], 0, [3, 0]),
@@ -259,4 +263,41 @@ fn log_segments_follow_the_setting() {
         }
     }
     assert!(!site.path("data").join(RECORD).exists());
+}
+
+#[test]
+fn a_copy_takes_the_place_of_its_original_with_emptied_volumes() {
+    let site = with_tables("rollback");
+    site.copy("-aL", "data", "copy");
+    site.open(&["a", "b"], &[]).unwrap();
+    site.rename("data", "original");
+    site.rename("copy", "data");
+    for dir in ["a", "b"] {
+        site.rename(dir, &format!("original-{dir}"));
+        fs::create_dir(site.path(dir)).unwrap();
+    }
+    site.open(&["a", "b"], &[]).unwrap();
+    site.open(&["a", "b"], &[]).unwrap();
+    site.assert_tables("data/tree-1");
+}
+
+#[test]
+fn a_missing_disk_is_noticed_without_the_record_and_a_missing_data_directory_takes_no_volume() {
+    let site = with_tables("unmounted");
+    site.open(&["a", "b", "c"], &[]).unwrap();
+    site.rename("data", "unmounted");
+    fs::create_dir(site.path("data")).unwrap();
+    site.assert_refused(site.open(&["c"], &[]), "$/c has files from an earlier use");
+    site.rename("unmounted", "data");
+
+    fs::remove_file(site.path("data").join(RECORD)).unwrap();
+    site.rename("a", "away");
+    site.assert_refused(check(&site.path("data")), "needs the disk at $/a");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn a_copy_that_takes_the_volumes_of_its_original_is_caught() {
+    let test = "volumes::tests::a_copy_that_follows_links_is_independent";
+    pinion_wal::planted::assert_caught("copy-takes-volumes", &[test]);
 }

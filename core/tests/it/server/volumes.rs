@@ -131,9 +131,13 @@ fn links_that_a_move_has_separated_or_lost_cost_no_data() {
     }
     fs::rename(&data, &former).expect("it exists");
 
-    // The copy skips the links. Such a start must not remove their files.
+    // The copy loses all links but one. Such a start must not remove their files.
     copy();
-    links(&data).iter().for_each(|link| fs::remove_file(link).expect("it exists"));
+    let survivor = links(&kept).pop();
+    links(&data)
+        .iter()
+        .filter(|link| Some(*link) != survivor.as_ref())
+        .for_each(|link| fs::remove_file(link).expect("it exists"));
     let server = start(&scratch, &["a", "b"], &[]);
     let mut client = server.connect();
     assert!((0..KEYS).any(|key| client.ask(&["GET", &key.to_string()]) != "first"), "no link was skipped");
