@@ -35,8 +35,9 @@ mod space;
 mod tests;
 mod view;
 
-pub use crate::catalog::settings::{Kind, SETTINGS, Setting, Unit};
+pub use crate::catalog::settings::{Kind, Setting, Unit};
 pub(crate) use leader::{Context, Scheduler};
 pub use leader::{Intent, NodeOutlook, Outlook};
 pub(crate) use settings::Settings;
+pub use settings::{SETTINGS, all_settings};
 pub use view::Health;

@@ -8,7 +8,7 @@ use pinion_core::config::parse_size;
 use pinion_core::info::human;
 use pinion_shard::CATALOG_GROUP;
 use pinion_shard::catalog::{Catalog, Request};
-use pinion_shard::scheduler::{Health, Intent, NodeOutlook, Outlook, SETTINGS, Setting, Unit};
+use pinion_shard::scheduler::{Health, Intent, NodeOutlook, Outlook, Setting, Unit, all_settings};
 
 use super::survey::{Contact, within};
 use super::{catalog, upkeep};
@@ -181,7 +181,7 @@ pub fn settings(SettingsOptions { name, value, options }: &SettingsOptions) -> R
         let origin = if catalog.settings.contains_key(setting.name) { "set" } else { "default" };
         format!("{:<18}  {value:>7}  {origin:<7}  {}\n", setting.name, setting.help)
     };
-    Ok(chosen.map_or_else(|| SETTINGS.iter().map(line).collect(), line))
+    Ok(chosen.map_or_else(|| all_settings().iter().map(line).collect(), line))
 }
 
 /// Marks a node as leaving, and waits until it has no replica of a data group.
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn shown_values_parse_back_and_bad_ones_name_the_range() {
-        for setting in &SETTINGS {
+        for setting in all_settings() {
             for value in [setting.min, setting.max].into_iter().chain(setting.default) {
                 assert_eq!(parse(setting, &show(setting.unit, value)), Ok(Some(value)), "{setting:?}");
             }
