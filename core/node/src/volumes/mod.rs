@@ -71,8 +71,8 @@ pub fn open(data_dir: &Path, table_dirs: &[PathBuf], wal_dirs: &[PathBuf]) -> Re
     let (tables, logs) = (absolute(table_dirs, "table-dirs")?, absolute(wal_dirs, "wal-dirs")?);
     let listed: BTreeSet<String> = tables.iter().chain(&logs).cloned().collect_tree();
     let mut links = Links::find(data_dir)?;
-    let mut unlisted = links.volumes().filter(|path| !listed.contains(*path));
-    if let Some((path, link)) = unlisted.find_map(|path| Some((path, links.fixed_file_on(path)?))) {
+    let needed = |path| Some((path, links.fixed_file_on(path)?));
+    if let Some((path, link)) = links.volumes().filter(|path| !listed.contains(*path)).find_map(needed) {
         let remedy = if link.to_string_lossy().starts_with("lost-") {
             "List that directory again, or delete the lost-* directories that a recovery has left"
         } else {
