@@ -227,6 +227,7 @@ full_disk() {
 }
 
 # several_disks SEED KILLS ROUNDS: kills, power cuts and full disks on three file systems, while ranges split and merge.
+# A round of full disks takes minutes, so only .ci/soak asks for any.
 several_disks() {
   if ((EUID != 0)) || [[ ! -c /dev/fuse || ! -c /dev/loop-control ]]; then not_run "needs root, /dev/fuse and loop devices"; fi
   local flags=(--seed "$1" --server "$bin/pinion" --disks 3 --ranges) output
@@ -237,7 +238,7 @@ several_disks() {
     return 1
   fi
   echo "volume-not-synced was caught: ${output%%;*}"
-  "$bin/pinionctl" full-disk "${flags[@]}" --rounds "$3"
+  if (($3 > 0)); then "$bin/pinionctl" full-disk "${flags[@]}" --rounds "$3"; fi
 }
 
 # chaos SEED SECONDS [FLAG...]: a cluster under load and faults. Network and disk faults need root,
