@@ -296,6 +296,13 @@ impl Client {
         self.world.scene().is_excused(self.line.node, self.last.0)
     }
 
+    /// Whether its node has neither the shared users nor all groups yet. A real server accepts no client then (M5).
+    pub fn is_on_unready_joiner(&self) -> bool {
+        self.world.scene().patient.cluster.node(self.line.node).is_some_and(|node| {
+            !node.serves() && node.machines().all(|core| !core.owner().register().accounts.are_shared())
+        })
+    }
+
     /// A violation that names the last request.
     pub fn violation(&self, what: &str) -> Stop {
         let ((sent, request), node) = (&self.last, self.line.node);

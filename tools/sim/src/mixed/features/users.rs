@@ -9,6 +9,9 @@ pub(super) async fn share(world: &World) -> Outcome {
 /// After the reply to a revocation, no node serves the user.
 pub(super) async fn revoke(world: &World, round: u64) -> Outcome {
     let (mut admin, name) = (world.connect()?, format!("user{round}"));
+    if admin.is_on_unready_joiner() {
+        return Err(Stop::Excused);
+    }
     admin.expect(&format!("ACL SETUSER {name} on >secret ~* &* +@all"), "OK").await?;
     let mut user = world.connect()?.accepting(&["WRONGPASS", "NOPERM"]);
     if user.call(&format!("AUTH {name} secret")).await? != "OK" {
