@@ -6,3 +6,4 @@ pub mod recovery;
 pub mod rehome;
 pub(crate) mod replay;
 pub(crate) mod snapshots;
+pub(crate) mod vacant;

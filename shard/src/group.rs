@@ -130,6 +130,8 @@ pub(crate) struct Group {
     /// The last other leader that it has followed, and when.
     last_leader: Option<(crate::NodeId, Mono)>,
     pub outsiders: Outsiders,
+    /// The list before a change of members that this group still has to follow. It shows which members are new.
+    pub earlier_members: Option<std::sync::Arc<crate::members::Members>>,
     pub lease: Lease,
     /// Nobody else votes, and the log has no room for what an election writes: nothing is proposed before, and everything that ever
     /// was is applied.
@@ -194,6 +196,7 @@ impl Group {
             unheard_ticks: 0,
             last_leader: None,
             outsiders: Outsiders::default(),
+            earlier_members: None,
             lease: Lease::default(),
             stranded: false,
             load: Load::default(),

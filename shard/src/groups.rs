@@ -28,6 +28,7 @@ mod leaders;
 mod leadership;
 mod lifecycle;
 mod local;
+mod member_list;
 mod membership;
 mod open;
 mod options;
@@ -49,6 +50,7 @@ mod time;
 mod traffic;
 mod transactions;
 mod transfers;
+mod vacancies;
 
 use std::collections::BTreeMap;
 
@@ -112,6 +114,9 @@ pub struct Groups {
     member_ids: Vec<GroupId>,
     /// Groups of this core whose rows cannot be opened, and why: they refuse to serve, and hold their part of the log.
     closed: BTreeMap<GroupId, Standing>,
+    vacancies: vacancies::Vacancies,
+    /// The counters of the replicas that were closed or retired.
+    departed: status::Counters,
     fitness: fitness::Fitness,
     keeper: accounts::Keeper,
     leadership: Leadership,
@@ -409,13 +414,13 @@ impl Groups {
 
     /// The groups of this core: those that were opened by id, then the others.
     pub fn ids(&self) -> impl Iterator<Item = GroupId> {
-        self.members.iter().map(|member| member.group.id).chain(self.closed.keys().copied())
+        self.members.iter().map(|member| member.group.id).chain(self.closed.keys().copied()).chain(self.vacancies.ids())
     }
 
     /// How a group stands.
     #[must_use]
     pub fn standing(&self, group: GroupId) -> Option<&Standing> {
-        self.member(group).map(|member| member.group.state.standing()).or_else(|| self.closed.get(&group))
+        self.member(group).map(|member| member.group.state.standing()).or_else(|| self.closed.get(&group)).or_else(|| self.vacancies.has(group).then_some(&Standing::Sound))
     }
 
     /// The term in which this node's replica of a group leads it, if it does.
@@ -431,7 +436,7 @@ impl Groups {
         &self.halted
     }
 
-    /// The state machine of a group.
+    /// The state machine of a group. A node without a replica may have none.
     #[must_use]
     pub fn machine(&self, group: GroupId) -> Option<&crate::apply::Apply> {
         self.member(group).map(|member| &member.group.machine.apply)

@@ -143,6 +143,11 @@
 //! | `earlier-user-leases-forgotten` | a new leader of group 0 confirms a revocation while a lease of its predecessor lasts |
 //! | `users-confirmed-unstored` | a deleted user can log in again after a restart without a majority |
 //! | `outdated-files-imported` | a restart with an old ACL file brings a deleted user back |
+//! | `vacancy-never-votes` | a node without a replica ignores a candidate with an older configuration |
+//! | `vacancy-forgets-log` | a closed replica is opened again without its term and the end of its log |
+//! | `members-listed-in-every-group` | a join to a large cluster logs an entry in every group |
+//! | `removed-member-overlooked` | a group that omits the member list keeps the replica of a removed node |
+//! | `returned-member-uninformed` | a member that was cut off keeps an outdated lasting notice |
 //! | `outage-unreported` | a node that cannot serve looks healthy |
 //! | `balance-interrupts-steps` | a leadership moves for balance while a command runs in steps |
 //! | `members-fetched-singly` | an intersection needs a round trip for each member on another node |
@@ -242,6 +247,8 @@ mod tests {
                 "nodes-count-as-equal",
                 &["scheduler::tests::capacity::load_follows_cores_and_bytes_follow_disk_space"],
             ),
+            ("vacancy-never-votes", &["simulation::cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"]),
+            ("vacancy-forgets-log", &["simulation::cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"]),
             ("ceiling-ignored", &["clock::tests::nothing_is_issued_beyond_the_bound_on_the_time"]),
             ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),
             (

@@ -58,6 +58,7 @@ mod streamed_replies;
 mod topology;
 mod transactions;
 mod users;
+mod vacancies;
 
 use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
 use pinion_shard::limits::{ELECTION_TICKS, TICK_MS};

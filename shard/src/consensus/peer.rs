@@ -176,6 +176,13 @@ pub(crate) struct Notice {
     pub is_lasting: bool,
 }
 
+impl Notice {
+    /// Whether it describes the state in which its leader wants to sleep.
+    pub fn matches(&self, rest: &Rest) -> bool {
+        (self.from, self.term, self.kept.index) == (rest.from, rest.term, rest.last)
+    }
+}
+
 /// A member without a replica acknowledges a lasting [`Notice`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Receipt {

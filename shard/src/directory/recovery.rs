@@ -260,7 +260,8 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
             let known = configuration.members;
             level = level.max(known.level);
             if (known.version, known.level) > (members.version, members.level) {
-                members = known;
+                let replicas = if known.replicas.is_empty() { members.replicas } else { known.replicas };
+                members = Members { replicas, ..known };
             }
         }
     }

@@ -21,15 +21,9 @@ pub struct Led {
     pub learners: [u64; MEMBERS_MAX],
 }
 
-impl Group {
-    /// The leader, as far as this replica knows.
-    pub fn led(&self) -> Led {
-        let (by, term) = match (&self.outside, &self.overheard) {
-            (Some(notice), _) => (Some(notice.from), notice.term),
-            (None, Some((led, _))) => return *led,
-            (None, None) => (self.node.leader().filter(|_| !self.state.is_stopped()), self.node.term()),
-        };
-        let configuration = self.known_configuration();
+impl Led {
+    #[inline]
+    pub(crate) fn new(by: Option<ReplicaId>, term: Term, configuration: &crate::Configuration) -> Self {
         let voters =
             std::array::from_fn(|place| configuration.voters.get(place).map_or(0, |voter| voter.node().0));
         let mut kept = configuration
@@ -38,17 +32,22 @@ impl Group {
             .flat_map(|goal| &goal.learners)
             .filter(|it| configuration.has(**it));
         let learners = std::array::from_fn(|_| kept.next().map_or(0, |learner| learner.node().0));
+        let (copies, is_settled) = (configuration.copies(), configuration.outgoing.is_empty());
+        Self { by: by.map(ReplicaId::node), term, copies, voters, is_settled, learners }
+    }
+}
+
+impl Group {
+    /// The leader, as far as this replica knows.
+    pub fn led(&self) -> Led {
+        let (by, term) = match (&self.outside, &self.overheard) {
+            (Some(notice), _) => (Some(notice.from), notice.term),
+            (None, Some((led, _))) => return *led,
+            (None, None) => (self.node.leader().filter(|_| !self.state.is_stopped()), self.node.term()),
+        };
+        let led = Led::new(by, term, self.known_configuration());
         // The configuration may have gone with the rows.
-        let copies =
-            if self.state.lacks_rows() && !self.state.is_vacated() { 0 } else { configuration.copies() };
-        Led {
-            by: by.map(ReplicaId::node),
-            term,
-            copies,
-            voters,
-            is_settled: configuration.outgoing.is_empty(),
-            learners,
-        }
+        if self.state.lacks_rows() && !self.state.is_vacated() { Led { copies: 0, ..led } } else { led }
     }
 
     /// Remembers another leader for [`Group::reported_leader`].

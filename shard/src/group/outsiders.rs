@@ -1,6 +1,7 @@
 //! The members without a replica that a leader still has to send notices to.
 
-use crate::{Configuration, LogIndex, ReplicaId, Term};
+use super::Group;
+use crate::{Configuration, LogIndex, NodeId, ReplicaId, Term};
 
 /// Those that have not acknowledged a notice of the current term and configuration.
 #[derive(Debug, Default)]
@@ -12,32 +13,42 @@ pub(crate) struct Outsiders {
 }
 
 impl Outsiders {
-    /// The members that need a notice. A new term or configuration concerns all of them again.
-    pub fn uninformed(&mut self, term: Term, configuration: &Configuration) -> &[ReplicaId] {
+    /// The `members` that need a notice. A new term or configuration concerns all of them again.
+    pub fn uninformed(&mut self, term: Term, configuration: &Configuration, members: &[ReplicaId]) -> &[ReplicaId] {
         if self.news != (term, configuration.index) {
-            let members = configuration.members.replicas.iter().copied();
-            let uninformed = members.filter(|member| !configuration.has(*member)).collect();
+            let uninformed = members.iter().copied().filter(|member| !configuration.has(*member)).collect();
             *self = Self { news: (term, configuration.index), uninformed };
         }
         &self.uninformed
     }
 
-    /// Whether all have acknowledged this term and configuration.
-    pub fn are_informed(&self, term: Term, configuration: LogIndex) -> bool {
-        self.news == (term, configuration) && self.uninformed.is_empty()
+    /// Whether all have acknowledged this term and configuration, except those that are unreachable.
+    pub fn are_informed(&self, term: Term, configuration: LogIndex, unreachable: &[NodeId]) -> bool {
+        self.news == (term, configuration) && self.uninformed.iter().all(|it| unreachable.contains(&it.node()))
+    }
+
+    pub fn retain(&mut self, needs_notice: impl Fn(&ReplicaId) -> bool) {
+        self.uninformed.retain(needs_notice);
+        if self.uninformed.is_empty() {
+            self.uninformed = Vec::new();
+        }
     }
 
     /// A member has acknowledged the notice of this term and configuration.
     pub fn acknowledge(&mut self, member: ReplicaId, term: Term, configuration: LogIndex) {
         if self.news == (term, configuration) {
-            self.uninformed.retain(|other| *other != member);
+            self.retain(|other| *other != member);
         }
     }
+}
 
-    /// A member has lost its notice, for example in a restart.
-    pub fn inform_again(&mut self, member: ReplicaId) {
-        if let Err(at) = self.uninformed.binary_search(&member) {
-            self.uninformed.insert(at, member);
+impl Group {
+    /// A member is new, or may have lost its notice in a restart. Returns whether this replica will send one.
+    pub fn inform_again(&mut self, member: ReplicaId) -> bool {
+        let is_due = self.node.is_leader() && !self.configuration.has(member);
+        if is_due && let Err(at) = self.outsiders.uninformed.binary_search(&member) {
+            self.outsiders.uninformed.insert(at, member);
         }
+        is_due
     }
 }

@@ -19,6 +19,11 @@ impl Group {
             && (self.state.is_stopped() || !self.has_something())
     }
 
+    /// Whether its term and the end of its log are all that it has.
+    pub fn may_close(&self) -> bool {
+        self.state.is_running() && !self.has_something() && !self.node.is_leader() && self.node.is_settled()
+    }
+
     /// The notice by which its rows and entries may go, if it has any.
     pub fn may_hollow_out(&self) -> Option<&Notice> {
         let (notice, last) = (self.outside.as_deref()?, self.node.last());

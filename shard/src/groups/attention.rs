@@ -8,7 +8,6 @@ use pinion_wal::Mono;
 
 use super::env::Env;
 use super::{Groups, Member};
-use crate::catalog::GroupRecord;
 use crate::group::Led;
 use crate::{FIRST_DATA_GROUP, GroupId, Replies};
 
@@ -120,19 +119,21 @@ impl Groups {
     }
 
     /// The groups that keep this core from [being ready](Groups::is_ready).
-    pub(super) fn unready(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn unready(&self) -> impl Iterator<Item = GroupId> {
         let (timeless, full) = (self.env.word.is_forsaken(), self.env.wal.writable().is_err());
         let is_ready = move |Member { group, .. }: &Member| {
-            // A group without slots serves nobody.
-            let is_empty = |record: &GroupRecord| record.slots.is_empty();
             group.is_ready(self.env.now.mono, timeless || (full && group.knows_slots()))
-                || self.catalog().and_then(|it| it.groups.get(&group.id.0)).is_some_and(is_empty)
+        };
+        // A group without slots serves nobody.
+        let has_slots = |id: &GroupId| {
+            self.catalog().and_then(|it| it.groups.get(&id.0)).is_none_or(|record| !record.slots.is_empty())
         };
         // Who leads alone is busy until it serves, and who sleeps did.
         let Attention { awake, busy, .. } = &self.env.attention;
         let places = if self.env.peers.has_company() { awake } else { busy };
         let members = places.iter().map(|at| &self.members[at]);
-        members.filter(move |member| !member.sleep.is_asleep() && !is_ready(member))
+        let replicas = members.filter(move |member| !member.sleep.is_asleep() && !is_ready(member));
+        replicas.map(|member| member.group.id).chain(self.vacancies.unready()).filter(has_slots)
     }
 
     /// One of the groups that keep this core from [being ready](Groups::is_ready), and how many they are, if none of them hears a leader:
@@ -140,12 +141,13 @@ impl Groups {
     #[must_use]
     pub fn leaderless(&self) -> Option<(GroupId, usize)> {
         let first = self.unready().next().filter(|_| self.env.peers.has_company())?;
-        let count = self.unready().try_fold(0, |count, Member { group, .. }| {
+        let count = self.unready().try_fold(0, |count, id| {
+            let Some(Member { group, .. }) = self.member(id) else { return (!self.vacancies.has_task(id)).then_some(count + 1) };
             // Every member has a replica of the system groups; of a data group it may have none.
             let joins = group.id < FIRST_DATA_GROUP && !group.has_joined();
             (!group.node.follows() && !joins).then_some(count + 1)
         })?;
-        Some((first.group.id, count))
+        Some((first, count))
     }
 
     pub(super) fn mark(&mut self, at: usize) {
@@ -192,7 +194,9 @@ impl Groups {
             member.led = member.group.led();
             (member.group.id, member.led)
         };
-        changed.into_iter().map(tell).collect()
+        let mut leaders = changed.into_iter().map(tell).collect();
+        self.vacancies.take_leaders(&mut leaders);
+        leaders
     }
 
     /// Looks away from the groups that have nothing under way any more.

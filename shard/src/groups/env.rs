@@ -152,16 +152,16 @@ impl Env {
 
     pub fn propose_configuration(&mut self, group: &mut Group, next: &Configuration) -> bool {
         self.mark(group);
-        let node = &mut group.node;
-        node.propose_change(Configuration { index: node.last().index.next(), ..next.clone() }.encode())
-            .is_ok()
+        let next = Configuration { index: group.node.last().index.next(), ..self.as_logged(group, next) };
+        group.node.propose_change(next.encode()).is_ok()
     }
 
     pub fn is_changing(&self, group: &Group) -> bool {
         let configuration = group.known_configuration();
         let is_known = group.log.configured <= self.wal.stable()
             && (!group.state.lacks_rows() || group.outside.is_some());
-        !configuration.is_settled() || configuration.members.version < self.peers.members.version || !is_known
+        let lags = if group.node.is_leader() { self.leader_lags(group) } else { self.lags(configuration) };
+        !configuration.is_settled() || lags || !is_known
     }
 
     /// Begins to hand a leadership over, if the heir is there. Answers whether it did.

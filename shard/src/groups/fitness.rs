@@ -100,7 +100,9 @@ impl Groups {
     /// Names the voting members to which this core has no link.
     #[doc(hidden)]
     pub fn set_unreachable(&mut self, nodes: Vec<NodeId>) {
-        self.env.peers.unreachable = nodes;
+        let mut returned = std::mem::replace(&mut self.env.peers.unreachable, nodes);
+        returned.retain(|node| !self.env.peers.unreachable.contains(node));
+        returned.into_iter().for_each(|node| self.inform_returned(node));
     }
 
     /// Whether the log or the tables of this core find no space.

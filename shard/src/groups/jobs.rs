@@ -206,7 +206,7 @@ impl Jobs {
     fn locate(group: &Group, env: &Env, job: u64) -> Option<Progress> {
         let goal = Some(group.configuration.goal()).filter(|_| !env.is_changing(group))?;
         let nodes = goal.voters.iter().map(|voter| voter.node().0).collect();
-        let members_version = group.configuration.members.version;
+        let members_version = env.members_of(&group.configuration)?.version;
         Some(Progress::Located { job, voters: Voters { nodes, is_pinned: goal.is_pinned }, members_version })
     }
 
@@ -217,16 +217,15 @@ impl Jobs {
         if now.ended_job >= id || group.machine.apply.state().tenure.has_finished(id) {
             return false;
         }
-        let (members, mut goal) = (&env.peers.members, now.goal());
-        let is_current =
-            now.members.version >= members.version && now.members.time_shift_ms == members.time_shift_ms;
+        let (Some(members), mut goal) = (env.members_of(now), now.goal()) else { return false };
+        let is_current = !env.leader_lags(group) && now.members.time_shift_ms == env.peers.members.time_shift_ms;
         if !is_current || !now.outgoing.is_empty() || !group.node.takes_changes() {
             return false;
         }
-        let replicas = now.members.replicas.iter().copied();
+        let replicas = members.replicas.iter().copied();
         let voters: Vec<_> = replicas.filter(|replica| wanted.nodes.contains(&replica.node().0)).collect();
         // Otherwise a hand-over would take away the voter that a growing cluster has just added.
-        let is_outdated = job.members_version.is_some_and(|version| version < now.members.version);
+        let is_outdated = job.members_version.is_some_and(|version| version < members.version);
         if is_outdated || voters.len() < wanted.nodes.len() {
             self.report(
                 env,
@@ -302,7 +301,8 @@ impl Jobs {
             return;
         }
         let is_aimed = job.voters.as_ref().is_some_and(|wanted| are_on(&goal.voters, wanted));
-        let are_members = now.voters.iter().all(|voter| now.members.replicas.contains(voter));
+        let Some(members) = env.members_of(now) else { return };
+        let are_members = now.voters.iter().all(|voter| members.replicas.contains(voter));
         // A group may be gaining a voter because the cluster has grown, and not because of its hand-over.
         let is_growing = job.hand_over.is_some() && goal.voters.len() > now.voters.len();
         if is_aimed && are_members && !is_growing {

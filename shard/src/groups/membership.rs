@@ -67,7 +67,7 @@ impl Groups {
     /// Groups whose voters are not yet the members, as far as this node knows either.
     #[must_use]
     pub fn groups_changing(&self) -> usize {
-        self.members.iter().filter(|member| self.env.is_changing(&member.group)).count()
+        self.members.iter().filter(|member| self.env.is_changing(&member.group)).count() + self.vacancies.count_changing(&self.env)
     }
 
     /// Begins to take a node into the cluster, in the place of another one if `replaces` says so. For the core that has the catalog, on the
@@ -194,7 +194,7 @@ impl Groups {
         }
         let at = self.position_of(id).ok_or(Refusal::Later)?;
         let (group, now) = (&self.members[at].group, &self.members[at].group.configuration);
-        let is_current = now.outgoing.is_empty() && now.members.version >= self.env.peers.members.version;
+        let is_current = now.outgoing.is_empty() && !self.env.leader_lags(group) && self.env.members_of(now).is_some();
         if !group.leads_ready()
             || !group.node.takes_changes()
             || !is_current
@@ -214,7 +214,7 @@ impl Groups {
             self.wake(at);
             return Err(Refusal::Later);
         }
-        let placement = order.apply(now, |replica| group.is_well(replica, self.env.now.mono))?;
+        let placement = order.apply(&self.env.with_members(group), |replica| group.is_well(replica, self.env.now.mono))?;
         let next = Configuration { placement: Some(placement), ..now.clone() };
         if self.env.propose_configuration(&mut self.members[at].group, &next) {
             Ok(())
@@ -227,7 +227,7 @@ impl Groups {
     #[cfg(feature = "harness")]
     pub fn move_any(&mut self, id: GroupId, number: usize) -> bool {
         let Some(now) = self.member(id).map(|member| &member.group.configuration) else { return false };
-        let free: Vec<_> = now.members.replicas.iter().filter(|member| !now.has(**member)).collect();
+        let free: Vec<_> = self.env.audience(now).iter().filter(|member| !now.has(**member)).collect();
         let Some(to) = free.get(number / now.voters.len() % free.len().max(1)) else { return false };
         let order = Order::Move(now.voters[number % now.voters.len()].node(), to.node());
         self.place(id, now.index, order).is_ok()
@@ -235,7 +235,8 @@ impl Groups {
 
     /// Looks whether other nodes have come or gone since the last turn.
     pub(super) fn look_at_members(&mut self) {
-        if self.env.peers.follow_register() {
+        if let Some(earlier) = self.env.peers.follow_register() {
+            self.note_new_members(&earlier);
             // Groups that lead alone have not ticked so far.
             if self.env.peers.members.has_others_than(self.env.layout.replica()) {
                 self.env.peers.get_company(self.env.now.mono);
@@ -255,7 +256,7 @@ impl Groups {
         let lacks_copy = |group: &Group| {
             let now = &group.configuration;
             let mut joiners = now.learners.iter().filter(|it| !now.keeps_learning(**it)).peekable();
-            now.members.version < version
+            self.env.lags(now)
                 || (joiners.peek().is_some() && !joiners.any(|it| group.has_copy(*it, now.index)))
         };
         let mut awake = self.env.attention.awake.iter().map(|at| &self.members[at].group);
@@ -275,14 +276,14 @@ impl Groups {
         let group = &self.members[at].group;
         let (has, wanted) = (&group.configuration.members, &self.env.peers.members);
         let is_there = group.configuration.is_settled()
-            && has.version >= wanted.version
+            && !self.env.leader_lags(group)
             && has.level >= wanted.level
             && (has.version > wanted.version || has.time_shift_ms == wanted.time_shift_ms);
         if is_there || !group.leads_ready() || !group.node.takes_changes() || self.env.wal.writable().is_err()
         {
             return;
         }
-        let Group { configuration, node, .. } = group;
+        let (configuration, node) = (self.env.with_members(group), &group.node);
         let keeps_up = |replica| replica == node.replica() || group.has_caught_up(replica);
         let (rule, shares) = (self.rule(group.id), !self.scheduler_fills_new_members());
         let Some(next) = configuration.next_sharing(&self.env.peers.members, rule, shares, keeps_up) else {

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use pinion_lsm::{Boundary, Engine, Tree, TreeId};
+use pinion_lsm::{Boundary, Engine, KeyRange, Tree, TreeId};
 use pinion_wal::disk::{Cause, Disk};
 use pinion_wal::task::{Spawner, together};
-use pinion_wal::{LogId, RecoveredGroup, Wal};
+use pinion_wal::{LogId, Recovered, RecoveredGroup, Wal};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
 use super::attention::Attention;
@@ -25,6 +25,8 @@ use super::quiescence::{Quiescence, Sleep};
 use super::reclamation::Reclamation;
 use super::scheduling::{Reported, Scheduling};
 use super::snapshots::Snapshots;
+use super::space::Shares;
+use super::vacancies::{Remains, Vacancies};
 use super::{Groups, Member, OpenError, Options};
 use crate::apply::{Apply, Lanes, State};
 use crate::catalog::Checkpoint;
@@ -34,6 +36,7 @@ use crate::consensus::storage::LogPoint;
 use crate::directory::keys;
 use crate::directory::replay::{Memtables, Stuck, fresh, replay};
 use crate::directory::snapshots::remove_leftovers;
+use crate::directory::vacant::{hollow_boundary, needs_no_tree};
 use crate::group::adoption::last_adoption;
 use crate::group::{Group, Late, Led, Machine, ReplicaState, Rows, Standing};
 use crate::layout::Layout;
@@ -89,7 +92,7 @@ impl Groups {
             .await
             .map_err(|error| OpenError::Log { log, error })?;
         options.wal = wal.options().clone();
-        let ids = layout.groups_on(core);
+        let mut ids = layout.groups_on(core);
         let unsettled: Vec<_> = layout.unsettled().map(|home| GroupId(home.group)).collect();
         for group in &unsettled {
             if recovered.groups.remove(group).is_some() && wal.writable().is_ok() {
@@ -99,6 +102,8 @@ impl Groups {
         if let Some(&group) = recovered.groups.keys().find(|group| ids.binary_search(group).is_err()) {
             return Err(OpenError::Stray { log, group });
         }
+        let vacancies = find_vacancies(&engine, &layout, &recovered).await?;
+        ids.retain(|id| !vacancies.has(*id));
         let late = Late::default();
         let memtable_bytes_max = engine.memtable_bytes_max();
         let opening = Opening {
@@ -108,6 +113,8 @@ impl Groups {
             engine: &engine,
             late: &late,
             seal: memtable_bytes_max / 2 / ids.len().max(1),
+            shares: Shares::new(&ids, &engine, &options),
+            is_start: true,
             seed,
         };
         let whole = |id| recovered.groups.get(id).is_some_and(|found| found.lost.is_none());
@@ -169,6 +176,7 @@ impl Groups {
         if peers.members.has_others_than(layout.replica())
             || !layout.began_alone()
             || !members.iter().all(is_alone)
+            || vacancies.ids().next().is_some()
         {
             peers.get_company(now.mono);
             remove_leftovers(&disk, &ids).await;
@@ -208,6 +216,8 @@ impl Groups {
             member_ids: members.iter().map(|member| member.group.id).collect(),
             members,
             closed,
+            vacancies,
+            departed: Default::default(),
             fitness: Default::default(),
             leadership: Leadership::new(now.mono),
             quiescence: Quiescence::default(),
@@ -264,23 +274,45 @@ impl Groups {
         self.mark(at);
     }
 
-    /// Opens the replica of a group that has no entries yet.
-    pub(super) fn open_new(
+    /// Opens a replica without rows and entries, for a group that is new or vacant. `known` is its last known configuration.
+    pub(super) fn open_empty(
         &self,
         id: GroupId,
         layout: Arc<Layout>,
+        remains: Remains,
+        known: Option<Configuration>,
     ) -> impl Future<Output = Result<Member, OpenError>> + use<> {
         let (disk, spawner, engine) =
             (self.env.disk.clone(), self.env.spawner.clone(), self.env.engine.clone());
         let (late, options, seed) = (self.late.clone(), self.env.options.clone(), self.env.peers.life);
+        let shares = Shares::new(&self.member_ids, &engine, &options);
         async move {
-            let (disk, spawner, engine, late) = (&disk, &spawner, &engine, &late);
-            let opening = Opening { disk, layout: &layout, spawner, engine, late, seal: usize::MAX, seed };
-            let tree =
+            let (disk, layout, spawner, engine, late) = (&disk, &layout, &spawner, &engine, &late);
+            let opening =
+                Opening { disk, layout, spawner, engine, late, seal: usize::MAX, shares, is_start: false, seed };
+            let (tree, mut boundary) =
                 engine.open_tree(TreeId(id.0)).await.map_err(|error| OpenError::Rows { group: id, error })?;
-            Ok(opening.member(id, Ok(tree), fresh(), &options).await?.0)
+            if boundary.index < remains.last.index {
+                boundary = hollow_boundary(remains.last, known);
+                tree.excise(KeyRange::default(), boundary.clone());
+            }
+            Ok(opening.member(id, Ok((tree, boundary)), remains.to_log(), &options).await?.0)
         }
     }
+}
+
+/// The groups of a log that have no tree, and need none.
+async fn find_vacancies(engine: &Engine, layout: &Layout, log: &Recovered) -> Result<Vacancies, OpenError> {
+    let mut vacancies = Vacancies::default();
+    for (&id, found) in log.groups.iter().filter(|(id, found)| needs_no_tree(layout, **id, found)) {
+        vacancies.insert(id, Remains::of(found));
+    }
+    let first = vacancies.ids().next();
+    if let Some(group) = first {
+        let trees = engine.list_trees().await.map_err(|error| OpenError::Rows { group, error: error.into() })?;
+        trees.into_iter().for_each(|tree| drop(vacancies.remove(GroupId(tree.0))));
+    }
+    Ok(vacancies)
 }
 
 /// What all groups are opened with.
@@ -292,6 +324,9 @@ struct Opening<'a> {
     late: &'a Late,
     /// See [`Memtables`].
     seal: usize,
+    shares: Shares,
+    /// Whether a replica may have confirmed a lease a moment ago.
+    is_start: bool,
     seed: u64,
 }
 
@@ -395,12 +430,7 @@ impl Opening<'_> {
         let lanes = Lanes::new(options.lanes).expect("a number of lanes that exists");
         let mut apply = Apply::open(tree, &boundary, lanes, self.spawner.clone())
             .map_err(|error| OpenError::State { group: id, error })?;
-        let groups = self.layout.homes.as_ref().map_or(self.layout.groups.len(), |homes| homes.groups.len());
-        let groups = groups.div_ceil(self.layout.cores.into()).max(1);
-        apply.census().borrow_mut().set_bytes_max(options.census_bytes_max / groups);
-        // A flush moves the cached replies to the memtable.
-        let reply_bytes_max = crate::limits::REPLY_CACHE_BYTES_MAX.min(self.engine.memtable_bytes_max() / 4);
-        apply.set_reply_bytes_max(reply_bytes_max / groups);
+        self.shares.give(&mut apply);
         let is_hollow = apply.state().hollow;
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);
@@ -480,7 +510,7 @@ impl Opening<'_> {
             entries,
             applied,
             seed: self.seed ^ u64::from(id.0).wrapping_mul(0x9e37_79b9_7f4a_7c15),
-            restarted: !is_alone && found_state.term.0 > 0,
+            restarted: self.is_start && !is_alone && found_state.term.0 > 0,
         })
     }
 

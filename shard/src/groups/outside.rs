@@ -1,30 +1,46 @@
-//! Members that have no replica of a group: how they know who leads it, and how one that had a replica is rid of its rows.
+//! Tells the members without a replica who leads a group.
 //!
-//! With its heartbeats a leader sends each of them a [notice](Notice); who misses these asks all members. They agree to the sleep of the group as
-//! followers do, so none sleeps on old news.
+//! A leader sends them a [`Notice`] with each heartbeat. A member that misses these asks all members. It agrees to
+//! the sleep of the group as a follower does, so it never sleeps on an outdated notice.
 //!
-//! In a [large](crate::members::Members::is_large) cluster that would be too many messages, and one absent member would keep all groups awake.
-//! There a leader that holds its lease sends *lasting* notices. A member without rows acknowledges one, and gets no more until the term or the
-//! configuration changes. It takes no part in the sleep of the group. The lease ensures that a deposed leader leaves no lasting notice behind.
+//! In a [large](crate::members::Members::is_large) cluster, a leader that holds its lease sends *lasting* notices. A
+//! member without rows acknowledges one. It gets the next when the term or the configuration changes, or when it
+//! has reconnected. The lease ensures that a deposed leader leaves no lasting notice behind.
 //!
-//! A replica that was taken out keeps its term, its vote and the end of its log for ever, and votes by them when it is asked: somebody who was
-//! away may still go by an old configuration. Its rows go when every replica of the new one has sound rows, and a log that reaches as far: then it is
-//! never needed as a leader. It is *hollow* from then on. Should the group come back, it [lacks rows](super::snapshots), and gets no vote before it has them.
+//! A removed replica deletes its rows once all new voters have theirs and a log that is as long. It is then never
+//! needed as a leader, and becomes a [vacancy](super::vacancies).
 
+use super::env::Env;
 use super::{Groups, Member};
 use crate::consensus::peer::{Notice, Outgoing, Receipt, Said};
 use crate::consensus::storage::LogPoint;
-use crate::group::Group;
 use crate::limits::{ELECTION_TICKS, SEEK_BACKOFF_MAX, SEEK_TICKS};
-use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, Replies};
+use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Replies, planted};
+
+/// Whether a member that has heard no leader for so many ticks asks for one now.
+pub(super) fn is_seek_due(unheard_ticks: usize, env: &Env) -> bool {
+    let round = unheard_ticks / SEEK_TICKS;
+    unheard_ticks.is_multiple_of(SEEK_TICKS)
+        && (!env.peers.members.is_large() || round.is_power_of_two() || round.is_multiple_of(SEEK_BACKOFF_MAX))
+}
+
+/// Asks these members whether they lead a group.
+pub(super) fn seek(group: GroupId, asked: &[ReplicaId], env: &mut Env) {
+    let own = env.layout.node;
+    let others = asked.iter().map(|replica| replica.node()).filter(|node| *node != own);
+    env.peers.outgoing.extend(others.map(|node| Said::Seek(group, own).to(node)));
+}
 
 impl Groups {
     /// Tells the members without a replica of a group that it leads here.
     pub(super) fn give_notice(&mut self, at: usize) {
-        let member = &mut self.members[at];
-        let (is_copy, group) = (member.group.state.is_copy(), &mut member.group);
-        let term = group.node.term();
-        if !group.node.is_leader() || group.outsiders.uninformed(term, &group.configuration).is_empty() {
+        let group = &mut self.members[at].group;
+        let (term, audience) = (group.node.term(), self.env.audience(&group.configuration));
+        if !group.node.is_leader() {
+            return;
+        }
+        let uninformed = group.outsiders.uninformed(term, &group.configuration, audience).to_vec();
+        if uninformed.is_empty() {
             return;
         }
         let notice = Notice {
@@ -32,12 +48,22 @@ impl Groups {
             from: group.node.replica(),
             term,
             configuration: group.configuration.clone(),
-            kept: group.kept().filter(|_| is_copy).unwrap_or_default(),
-            is_lasting: group.configuration.members.is_large() && group.holds_lease(self.env.now.mono),
+            kept: group.kept().filter(|_| group.state.is_copy()).unwrap_or_default(),
+            is_lasting: group.configuration.is_of_large_cluster() && group.holds_lease(self.env.now.mono),
         };
         let encoded = Said::Notice(notice).to(self.env.layout.node);
-        let uninformed = group.outsiders.uninformed(term, &group.configuration).iter();
-        self.env.peers.outgoing.extend(uninformed.map(|to| Outgoing { to: to.node(), ..encoded.clone() }));
+        self.env.peers.outgoing.extend(uninformed.iter().map(|to| Outgoing { to: to.node(), ..encoded.clone() }));
+    }
+
+    /// Repeats the lasting notices for a member that can be reached again.
+    pub(super) fn inform_returned(&mut self, node: NodeId) {
+        let Some(&member) = self.env.peers.members.replicas.iter().find(|it| it.node() == node) else { return };
+        for at in (0..self.members.len()).filter(|_| !planted::is("returned-member-uninformed")) {
+            let group = &mut self.members[at].group;
+            if group.configuration.is_of_large_cluster() && group.id >= FIRST_DATA_GROUP && group.inform_again(member) {
+                self.wake(at);
+            }
+        }
     }
 
     pub(super) fn take_receipt(&mut self, Receipt { group, from, term, configuration }: Receipt) {
@@ -63,26 +89,30 @@ impl Groups {
         if notice.group == CATALOG_GROUP {
             return self.env.peers.register.publish(&notice.configuration.members);
         }
-        let Some(at) = self.position_of(notice.group) else { return };
-        let (member, own) = (&mut self.members[at], self.env.layout.replica());
-        let group = &mut member.group;
-        let is_old = notice.configuration.index < group.known_configuration().index
-            || group.outside.as_ref().is_some_and(|known| notice.term < known.term);
-        if is_old || notice.configuration.has(own) || !notice.configuration.members.replicas.contains(&own) {
+        let (own, leader) = (self.env.layout.replica(), notice.from.node());
+        if notice.configuration.has(own) || self.env.audience(&notice.configuration).binary_search(&own).is_err() {
+            return;
+        }
+        let Notice { group, term, is_lasting, .. } = notice;
+        let receipt = Receipt { group, from: own, term, configuration: notice.configuration.index };
+        let Some(at) = self.position_of(group) else {
+            if self.vacancies.take_notice(notice) && is_lasting {
+                self.env.peers.outgoing.push(Said::Receipt(receipt).to(leader));
+            }
+            return;
+        };
+        let group = &mut self.members[at].group;
+        if notice.configuration.index < group.known_configuration().index
+            || group.outside.as_ref().is_some_and(|known| term < known.term)
+        {
             return;
         }
         if group.state.is_running() && group.node.last().index > LogIndex(0) {
-            group.node.hear_of(notice.term);
+            group.node.hear_of(term);
             group.notice_leadership(out);
         }
-        let leader = notice.from.node();
-        let receipt = Receipt {
-            group: group.id,
-            from: own,
-            term: notice.term,
-            configuration: notice.configuration.index,
-        };
         (group.outside, group.unheard_ticks) = (Some(Box::new(notice)), 0);
+        self.vacancies.note_unused(group.id, self.env.now.mono);
         if group.is_informed() {
             self.env.peers.outgoing.push(Said::Receipt(receipt).to(leader));
         }
@@ -97,10 +127,9 @@ impl Groups {
         self.tell_if_removed(group, by);
         let leads = |at: &usize| self.members[*at].group.node.is_leader() && self.env.peers.members.has(by);
         if let Some(at) = self.position_of(group).filter(leads) {
-            let Group { configuration, outsiders, .. } = &mut self.members[at].group;
-            let seeker = configuration.members.replicas.iter().find(|member| member.node() == by);
-            if let Some(&seeker) = seeker.filter(|seeker| !configuration.has(**seeker)) {
-                outsiders.inform_again(seeker);
+            let group = &mut self.members[at].group;
+            if let Some(&seeker) = self.env.audience(&group.configuration).iter().find(|it| it.node() == by) {
+                group.inform_again(seeker);
             }
             self.wake(at);
         }
@@ -114,18 +143,12 @@ impl Groups {
             return;
         }
         group.unheard_ticks += 1;
-        let (round, is_large) = (group.unheard_ticks / SEEK_TICKS, self.env.peers.members.is_large());
-        let is_due = !is_large || round.is_power_of_two() || round.is_multiple_of(SEEK_BACKOFF_MAX);
-        if is_due && group.unheard_ticks.is_multiple_of(SEEK_TICKS) {
+        if is_seek_due(group.unheard_ticks, &self.env) {
+            let members = self.env.peers.members.clone();
             // System groups never sleep, so their learners only need to hear whether they were removed.
-            let asks_voters = is_large && group.id < FIRST_DATA_GROUP;
-            let asked =
-                if asks_voters { &group.configuration.voters } else { &self.env.peers.members.replicas };
-            let (own, members) = (self.env.layout.node, asked.iter().map(|replica| replica.node()));
-            self.env
-                .peers
-                .outgoing
-                .extend(members.filter(|node| *node != own).map(|node| Said::Seek(group.id, own).to(node)));
+            let asks_voters = members.is_large() && group.id < FIRST_DATA_GROUP;
+            let asked = if asks_voters { &group.configuration.voters } else { &members.replicas };
+            seek(group.id, asked, &mut self.env);
         }
         if group.unheard_ticks >= ELECTION_TICKS && group.outside.take().is_some() {
             self.mark(at);

@@ -91,25 +91,29 @@ impl Peers {
         }
     }
 
-    /// Reads the list of members if it is another one; answers whether it was.
-    pub fn follow_register(&mut self) -> bool {
+    /// Reads the list of members if it is another one; returns the one before.
+    pub fn follow_register(&mut self) -> Option<Arc<Members>> {
         let is_new = self.register.version() > self.members.version;
-        if is_new {
-            self.members = self.register.members();
-        }
-        is_new
+        is_new.then(|| std::mem::replace(&mut self.members, self.register.members()))
     }
 }
 
 impl Groups {
     /// Takes a frame of another node. What Raft has no use for, or must not see, changes nothing.
     pub fn receive(&mut self, frame: Frame, out: &mut impl Replies) {
+        self.take_frame(frame, out);
+    }
+
+    pub(super) fn take_frame(&mut self, frame: Frame, out: &mut dyn Replies) {
         if self.stopped.is_some() || self.env.peers.register.starts.is_retired() {
             return;
         }
         match frame.0 {
             Said::Raft { group, message, round, common, condition } => {
-                let Some(at) = self.position_of(group) else { return };
+                let Some(at) = self.position_of(group) else {
+                    return self.receive_in_vacancy(Said::Raft { group, message, round, common, condition });
+                };
+                self.vacancies.note_used(group, self.env.now.mono);
                 if self.members[at].group.state.is_stopped() {
                     return self.overhear(at, &message);
                 }
@@ -132,7 +136,7 @@ impl Groups {
                 if self.member(CLOCK_GROUP).is_some_and(|clock| clock.group.node.counts(from)) {
                     self.env.peers.walls.note(from.node(), Now { wall_ms, ..self.env.now });
                 }
-                heartbeats.each().for_each(|said| self.receive(Frame(said), out));
+                heartbeats.each().for_each(|said| self.take_frame(Frame(said), out));
             }
             Said::Ask(ask) => self.answer_ask(ask),
             Said::Snapshot(transfer) => self.receive_transfer(transfer),
@@ -251,6 +255,12 @@ impl Groups {
     #[cfg(feature = "harness")]
     pub(crate) fn all(&self) -> impl Iterator<Item = &crate::group::Group> {
         self.members.iter().map(|member| &member.group)
+    }
+
+    /// The groups without a replica here, for simulations.
+    #[cfg(feature = "harness")]
+    pub(crate) fn vacant(&self) -> impl Iterator<Item = super::ReplicaStatus> {
+        self.vacancies.statuses(GroupId(0)..GroupId(u32::MAX), &self.env)
     }
 
     #[cfg(feature = "harness")]

@@ -80,8 +80,9 @@ pub(super) struct Activity {
 
 /// The members that must agree before the group of a `leader` sleeps.
 fn asked_to_rest(configuration: &Configuration, leader: ReplicaId) -> impl Iterator<Item = ReplicaId> {
-    let asks_all = !configuration.members.is_large();
-    configuration.other_members(leader).filter(move |member| asks_all || configuration.has(*member))
+    let Configuration { members, voters, learners, .. } = configuration;
+    let lists = if configuration.is_of_large_cluster() { [voters, learners] } else { [&members.replicas, &members.readers] };
+    lists.into_iter().flatten().copied().filter(move |member| *member != leader)
 }
 
 impl Quiescence {
@@ -127,7 +128,7 @@ impl Quiescence {
     pub fn hear_request(&mut self, group: &mut Group, env: &mut Env, sleep: &mut Sleep, rest: &Rest) {
         let is_alike = match &group.outside {
             Some(notice) => {
-                (notice.from, notice.term, notice.kept.index) == (rest.from, rest.term, rest.last)
+                notice.matches(rest)
                     && group.may_hollow_out().is_none()
             }
             None => group.state.is_copy() && group.node.is_like(rest.from, rest.term, rest.last),
@@ -141,6 +142,11 @@ impl Quiescence {
         }
         *sleep = Sleep::Following(rest.pulse);
         env.mark(group);
+        self.agree(env, rest);
+    }
+
+    /// Tells a leader that its group sleeps here, and begins to watch its pulse.
+    pub fn agree(&mut self, env: &mut Env, rest: &Rest) {
         // Nobody wakes and campaigns before the pulse was missed for so long after it fell asleep (L1).
         let heard = env.peers.register.pulses_of(rest.pulse);
         self.trusted.retain(|trusted| trusted.pulse != rest.pulse);
@@ -157,7 +163,7 @@ impl Quiescence {
         if !group.node.is_leader()
             || group.node.term() != rest.term
             || group.node.last().index != rest.last
-            || group.configuration.members.version < env.peers.members.version
+            || env.leader_lags(group)
             || agreed.contains(&rest.from)
         {
             return;
@@ -209,10 +215,11 @@ impl Quiescence {
             && group.state.is_copy()
             && !group.has_follower_without_rows()
             && group.configuration.is_settled()
-            && group.configuration.members.version == env.peers.members.version
+            && group.configuration.members.version <= env.peers.members.version
+            && !env.leader_lags(group)
             && group.configuration.members.level == env.peers.members.level
-            && (!group.configuration.members.is_large()
-                || group.outsiders.are_informed(group.node.term(), group.configuration.index))
+            && (!group.configuration.is_of_large_cluster()
+                || group.outsiders.are_informed(group.node.term(), group.configuration.index, &env.peers.unreachable))
     }
 
     /// Tells the other nodes that this core is alive, and looks whether those are under whose pulse groups sleep here. Once in a tick.

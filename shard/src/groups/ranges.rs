@@ -14,7 +14,7 @@ impl Groups {
     #[inline]
     pub(super) fn oversee_ranges(&mut self, out: &mut dyn Replies) {
         if self.env.view.next_look.is_some() {
-            let looks = [self.run_lifecycle(out), self.sweep_checkpoints(), self.drive_jobs(out)];
+            let looks = [self.oversee_vacant_trees(out), self.run_lifecycle(out), self.sweep_checkpoints(), self.drive_jobs(out)];
             self.env.view.next_look =
                 looks.into_iter().flatten().min().map(|ms| self.env.now.mono.plus_millis(ms));
         }
@@ -52,7 +52,7 @@ impl Groups {
 
     fn sweep_checkpoints(&mut self) -> Option<u64> {
         let replica_of = |id| Some(&self.members[self.member_ids.binary_search(&id).ok()?].group);
-        self.checkpoints.run(replica_of, &mut self.env)
+        self.checkpoints.run(replica_of, |id| self.vacancies.notice(id).is_some(), &mut self.env)
     }
 
     /// Returns when to look again, in milliseconds.

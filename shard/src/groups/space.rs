@@ -1,10 +1,13 @@
 //! Keeps the memtables and the log of a core within their budgets, and passes on requests to free space.
 
+use pinion_lsm::Engine;
 use pinion_wal::Wal;
 
-use super::{Groups, Member};
+use super::{Groups, Member, Options};
+use crate::apply::Apply;
 use crate::consensus::storage::LogPoint;
-use crate::planted;
+use crate::limits::REPLY_CACHE_BYTES_MAX;
+use crate::{FIRST_DATA_GROUP, GroupId, planted};
 
 /// Below so many bytes a memtable is too small for a table, which costs three syncs and a part in a compaction.
 const SMALL_BYTES: u64 = 256 << 10;
@@ -14,6 +17,27 @@ const REWRITTEN_PART: u64 = 8;
 
 /// A core that is short of space compacts all its trees this often, whether or not keys were deleted.
 const SPACE_COMPACTION_MS: u64 = 3_600_000;
+
+/// What each replica of a core may use for its key counts and its cached replies.
+#[derive(Clone, Copy)]
+pub(super) struct Shares {
+    census_bytes: usize,
+    reply_bytes: usize,
+}
+
+impl Shares {
+    pub fn new(replicas: &[GroupId], engine: &Engine, options: &Options) -> Self {
+        let count = replicas.iter().filter(|id| **id >= FIRST_DATA_GROUP).count().max(1);
+        // A flush moves the cached replies to the memtable.
+        let reply_bytes = REPLY_CACHE_BYTES_MAX.min(engine.memtable_bytes_max() / 4);
+        Self { census_bytes: options.census_bytes_max / count, reply_bytes: reply_bytes / count }
+    }
+
+    pub fn give(self, apply: &mut Apply) {
+        apply.census().borrow_mut().set_bytes_max(self.census_bytes);
+        apply.set_reply_bytes_max(self.reply_bytes);
+    }
+}
 
 /// Paces the copying of entries that no flush can remove from the oldest segment.
 ///

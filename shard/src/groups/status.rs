@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::{Groups, Member};
 use crate::apply::Awaited;
 use crate::group::load::RangeLoad;
-use crate::group::{Rows, Standing};
-use crate::{GroupId, ReplicaId};
+use crate::group::{Group, Rows, Standing};
+use crate::{Configuration, GroupId, ReplicaId};
 
 /// How one replica stands. Nodes are named by their ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +68,46 @@ pub struct FollowerStatus {
     pub is_prompt: bool,
 }
 
+impl ReplicaStatus {
+    /// The fields that a configuration determines on any node.
+    pub(super) fn of(configuration: &Configuration) -> Self {
+        Self {
+            configuration: configuration.index.0,
+            pinned: configuration.pinned().map(|replica| replica.node().0),
+            time_shift_ms: configuration.members.time_shift_ms,
+            is_placed_by_operator: configuration.placement.as_ref().is_some_and(|goal| goal.is_pinned),
+            ..Self::default()
+        }
+    }
+}
+
+/// The sum of what some replicas have counted.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counters {
+    hits: u64,
+    misses: u64,
+    overlapped: u64,
+    expired: u64,
+}
+
+impl Counters {
+    pub fn plus(self, group: &Group) -> Self {
+        let lookups = group.machine.apply.lookups();
+        let (hits, misses) = lookups.counts();
+        Self {
+            hits: self.hits + hits,
+            misses: self.misses + misses,
+            overlapped: self.overlapped + lookups.overlapped.get(),
+            expired: self.expired + lookups.expired.get(),
+        }
+    }
+}
+
 impl Groups {
+    fn counters(&self) -> Counters {
+        self.members.iter().fold(self.departed, |sum, member| sum.plus(&member.group))
+    }
+
     /// How the replicas of those of these groups stand that live on this core.
     pub fn statuses(&self, groups: Range<GroupId>) -> impl Iterator<Item = ReplicaStatus> {
         let closed = self.closed.range(groups.clone()).map(|(id, standing)| ReplicaStatus {
@@ -78,7 +117,12 @@ impl Groups {
         });
         let [first, end] =
             [groups.start, groups.end].map(|id| self.members.partition_point(|member| member.group.id < id));
-        self.members[first..end].iter().map(|member| self.status_of(member)).chain(closed)
+        let mut open = self.members[first..end].iter().map(|member| self.status_of(member)).peekable();
+        let mut vacant = self.vacancies.statuses(groups, &self.env).peekable();
+        let by_id = std::iter::from_fn(move || {
+            vacant.next_if(|it| open.peek().is_none_or(|next| it.group < next.group)).or_else(|| open.next())
+        });
+        by_id.chain(closed)
     }
 
     fn status_of(&self, member: &Member) -> ReplicaStatus {
@@ -105,20 +149,17 @@ impl Groups {
             leads: leader == Some(self.env.layout.node),
             votes: configuration.has(node.replica()) && !learns,
             learns,
-            configuration: configuration.index.0,
             lacks_rows: member.group.needs_repair() || lacks_checkpoint,
             sleeps: member.sleep.is_asleep(),
             changes: self.env.is_changing(&member.group),
             leader: leader.map(|node| node.0),
-            pinned: configuration.pinned().map(|replica| replica.node().0),
             term: node.term().0,
             committed: node.committed().0,
             applied: group.machine.applied().index.0,
             has_lease: group.holds_lease(self.env.now.mono),
             bytes: rows.memtable_bytes as u64 + rows.level_bytes.iter().sum::<u64>() + rows.blob_bytes,
             followers: others.filter_map(follower).collect(),
-            time_shift_ms: configuration.members.time_shift_ms,
-            is_placed_by_operator: configuration.placement.as_ref().is_some_and(|goal| goal.is_pinned),
+            ..ReplicaStatus::of(configuration)
         }
     }
 
@@ -138,16 +179,19 @@ impl Groups {
                 states.into_iter().filter_map(|(holds, state)| holds.then_some(state)).collect();
             format!("{}: {:?}{states}, {:?}", group.id, group.state, group.node)
         };
-        self.members.iter().map(member).chain(self.lifecycle.describe()).collect::<Vec<_>>().join(", ")
+        self.members.iter().map(member).chain(self.vacancies.describe()).chain(self.lifecycle.describe()).collect::<Vec<_>>().join(", ")
     }
 
     /// What clients asked of the ranges of this core, by group.
     pub fn loads(&self) -> impl Iterator<Item = RangeLoad> {
-        let load = |Member { group, .. }: &Member| {
-            let slots = self.catalog()?.groups.get(&group.id.0)?.slots.clone();
-            (!slots.is_empty()).then_some(RangeLoad { group: group.id, slots, load: group.load })
+        let load = |group: GroupId| {
+            let slots = self.catalog()?.groups.get(&group.0)?.slots.clone();
+            let load = self.member(group).map(|member| member.group.load).unwrap_or_default();
+            (!slots.is_empty()).then_some(RangeLoad { group, slots, load })
         };
-        self.members.iter().filter_map(load)
+        let mut ids: Vec<GroupId> = self.member_ids.iter().copied().chain(self.vacancies.ids()).collect();
+        ids.sort_unstable();
+        ids.into_iter().filter_map(load)
     }
 
     /// Tables of all groups in which damage was found.
@@ -159,20 +203,20 @@ impl Groups {
     /// Keys that reads of all groups looked for: how many they found, and how many not.
     #[must_use]
     pub fn lookups(&self) -> (u64, u64) {
-        let counts = self.members.iter().map(|member| member.group.machine.apply.lookups().counts());
-        counts.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
+        let Counters { hits, misses, .. } = self.counters();
+        (hits, misses)
     }
 
     /// Disk reads of applied commands that began while another read of their group was in flight.
     #[must_use]
     pub fn reads_overlapped(&self) -> u64 {
-        self.members.iter().map(|member| member.group.machine.apply.lookups().overlapped.get()).sum()
+        self.counters().overlapped
     }
 
     /// Keys of all groups that were reclaimed after their time.
     #[must_use]
     pub fn expired_keys(&self) -> u64 {
-        self.members.iter().map(|member| member.group.machine.apply.lookups().expired.get()).sum()
+        self.counters().expired
     }
 
     /// Groups that wait for the rows of another replica, because their own are damaged.
@@ -202,7 +246,7 @@ impl Groups {
     /// Groups that nobody wants anything of, and that cost nothing meanwhile.
     #[must_use]
     pub fn groups_asleep(&self) -> usize {
-        self.members.iter().filter(|member| member.sleep.is_asleep()).count()
+        self.members.iter().filter(|member| member.sleep.is_asleep()).count() + self.vacancies.count_asleep()
     }
 }
 

@@ -66,6 +66,8 @@ impl Groups {
             }
         }
         self.begin_campaigns(campaigns, out);
+        self.vacancies.tick(&mut self.env);
+        self.close_unused(out);
         self.keep_pulse();
         self.keep_for_laggards();
         self.spread_leaderships(out);
@@ -110,8 +112,11 @@ impl Groups {
 
     /// Another replica has asked this one to sleep, or agrees to sleep.
     pub(super) fn receive_rest(&mut self, rest: &Rest, out: &mut dyn Replies) {
-        let Some(at) = self.position_of(rest.group).filter(|_| rest.to == self.env.layout.replica()) else {
+        if rest.to != self.env.layout.replica() {
             return;
+        }
+        let Some(at) = self.position_of(rest.group) else {
+            return self.vacancies.hear_request(rest, &mut self.quiescence, &mut self.env);
         };
         if !rest.agrees && self.env.attention.dirty.has(at) {
             // A busy core gets the last heartbeat in the same turn, and must have answered it.
@@ -147,6 +152,7 @@ impl Groups {
         if lost.is_empty() {
             return;
         }
+        self.vacancies.lose_pulses(&lost);
         for Member { group, sleep, .. } in &mut self.members {
             if matches!(sleep, Sleep::Following(pulse) if lost.contains(pulse)) {
                 group.outside = None;

@@ -1,6 +1,6 @@
 //! Cluster seeds in which many features run together under lasting faults.
 //!
-//! A seed draws 3 to 7 nodes with correct clocks, a subset of the features, and a series of faults. Ranges
+//! A seed draws 3 to 9 nodes with correct clocks, a subset of the features, and a series of faults. Ranges
 //! split, merge and move throughout. One fault is active at a time. It lasts for a drawn time, and then
 //! until the waiting clients have their replies. So the cluster cannot wait a fault out.
 //!
@@ -30,6 +30,7 @@ use copies::Copies;
 use faults::{Episode, Fault};
 use features::Feature;
 use pinion_command::command::ReadMode;
+use pinion_shard::GroupId;
 use pinion_shard::cluster::agree;
 use pinion_shard::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
 use pinion_shard::placement::VoterSet;
@@ -100,12 +101,19 @@ pub fn run(seed: u64) -> Result<Report, String> {
     let replicas =
         scene.patient.cluster.running_cores().flat_map(|core| core.ids().filter_map(|id| core.machine(id)));
     report.counts.add("streamed_replies", replicas.map(|it| it.streamed_replies_total()).sum());
+    let statuses = scene.patient.cluster.running_cores().flat_map(|core| {
+        core.statuses(GroupId(0)..GroupId(u32::MAX)).filter(|it| core.machine(GroupId(it.group)).is_none())
+    });
+    report.counts.add("closed_replicas", statuses.filter(|it| it.committed > 0).count() as u64);
     report.hash = scene.patient.cluster.event_hash();
     Ok(report)
 }
 
 fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> Patient {
     let nodes = [3, 3, 3, 4, 5, 5, 5, rng.usize(6..=MEMBERS_MAX)][rng.usize(..8)];
+    // One seed in 16 grows into a large cluster before its load begins.
+    let joiners = if seed % 16 == 10 { rng.usize(1..=2) } else { 0 };
+    let nodes = if joiners > 0 { MEMBERS_MAX } else { nodes };
     let cores_max = if rng.u8(..4) == 0 { 2 } else { 1 };
     let mut options = NodeOptions::small(1, 4, seed);
     options.replication_factor = Some(REPLICATION_FACTOR);
@@ -136,7 +144,9 @@ fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> Patient {
         cache_bytes: [0, 64 << 10, options.cache_bytes][(seed as usize + node) % 3],
         ..options.clone()
     };
-    Patient::new(Cluster::start((0..nodes).map(node).collect()), MEMBERS_MAX, cores_max, seed)
+    let mut cluster = Cluster::start((0..nodes).map(node).collect());
+    (0..joiners).for_each(|_| _ = cluster.join());
+    Patient::new(cluster, MEMBERS_MAX + joiners, cores_max, seed)
 }
 
 /// Whether all members run, and the loss of any one of them would leave every group a majority.
@@ -147,14 +157,15 @@ fn is_whole(cluster: &Cluster) -> bool {
 /// Whether the new node in a place serves, and all groups have their full number of voters without the lost one.
 fn has_replaced(cluster: &Cluster, node: usize) -> bool {
     let new = cluster.node(node).filter(|new| new.serves()).and_then(|new| new.machines().next());
-    let Some(new) = new.map(|core| core.owner().layout().node) else { return false };
+    let Some(new) = new.map(|core| core.owner()) else { return false };
     let machines = cluster.running_cores().flat_map(|core| core.ids().filter_map(|id| core.machine(id)));
     machines.filter(|it| !it.lacks_rows()).filter_map(|it| it.state().configuration.as_ref()).all(|it| {
-        it.members.has(new)
+        let members = if it.omits_members() { new.cluster_members() } else { &it.members };
+        // A joint configuration still needs both of two old voters.
+        members.has(new.layout().node)
             && it.voters.len() >= REPLICATION_FACTOR.into()
-// A joint configuration still needs both of two old voters.
-&& (it.outgoing.is_empty() || it.outgoing.len() >= REPLICATION_FACTOR.into())
-            && it.voters.iter().chain(&it.outgoing).all(|voter| it.members.replicas.contains(voter))
+            && (it.outgoing.is_empty() || it.outgoing.len() >= REPLICATION_FACTOR.into())
+            && it.voters.iter().chain(&it.outgoing).all(|voter| members.replicas.contains(voter))
     })
 }
 

@@ -15,7 +15,7 @@ use super::*;
 const KEYS: usize = 16;
 
 /// Runs until `done`, in steps of 5 ms. That takes far fewer turns than one step for each packet.
-fn pass_until(cluster: &mut Cluster, millis: u64, done: impl Fn(&Cluster) -> bool) -> bool {
+pub fn pass_until(cluster: &mut Cluster, millis: u64, done: impl Fn(&Cluster) -> bool) -> bool {
     let end = cluster.now().plus_millis(millis);
     while !done(cluster) {
         if cluster.now() >= end {
@@ -27,7 +27,7 @@ fn pass_until(cluster: &mut Cluster, millis: u64, done: impl Fn(&Cluster) -> boo
 }
 
 #[track_caller]
-fn settle(cluster: &mut Cluster) {
+pub fn settle(cluster: &mut Cluster) {
     let is_settled = pass_until(cluster, 6 * MILLIS, |cluster| cluster.is_whole() && cluster.serves());
     let describe =
         |node| Some(cluster.node(node)?.machines().map(|core| core.owner().describe()).collect::<Vec<_>>());
@@ -52,7 +52,7 @@ fn statuses(cluster: &Cluster, node: usize) -> Vec<ReplicaStatus> {
 }
 
 /// The running members whose replica of a group passes a test.
-fn nodes_with(cluster: &Cluster, group: GroupId, test: fn(&ReplicaStatus) -> bool) -> Vec<usize> {
+pub fn nodes_with(cluster: &Cluster, group: GroupId, test: fn(&ReplicaStatus) -> bool) -> Vec<usize> {
     let passes = |node: &usize| statuses(cluster, *node).iter().any(|it| it.group == group.0 && test(it));
     cluster.belonging().filter(passes).collect()
 }
@@ -74,7 +74,7 @@ fn all_sleep(cluster: &Cluster) -> bool {
 }
 
 #[track_caller]
-fn increment_all(cluster: &mut Cluster, node: usize, expected: usize) {
+pub fn increment_all(cluster: &mut Cluster, node: usize, expected: usize) {
     let client = cluster.connect(node, 0);
     for key in 0..KEYS {
         assert_eq!(
@@ -273,36 +273,68 @@ fn an_eighth_node_waits_for_the_last_upgrade() {
     assert_eq!(system_roles(&cluster), (5, 3));
 }
 
-/// Prints the figures of `docs/internals/scale.md`.
+/// The configuration index and the voters of each data group.
+fn placements(cluster: &Cluster) -> Vec<(u64, Vec<usize>)> {
+    let data = statuses(cluster, 0).into_iter().filter(|it| it.group >= FIRST_DATA_GROUP.0);
+    data.map(|it| (it.configuration, nodes_with(cluster, GroupId(it.group), |it| it.votes))).collect()
+}
+
+/// A group logs nothing unless it gains or loses a replica.
 #[test]
-#[ignore = "a measurement, which takes minutes"]
-#[expect(clippy::print_stdout, reason = "the figures are its result")]
-fn measure_traffic() {
-    const SECONDS: u64 = 3;
-    for nodes in [7, 9, 25, 50] {
-        let mut cluster = grown(506, nodes, 1, 16);
-        let client = cluster.connect(0, 0);
-        let rest = |cluster: &mut Cluster| assert!(pass_until(cluster, 3 * MILLIS, all_sleep));
-        rest(&mut cluster);
-        let idle = traffic_of(&mut cluster, |cluster| _ = pass_until(cluster, SECONDS * 1_000, |_| false));
-        // Each group is read four times a second, which keeps it awake.
-        let reads: Vec<u8> = (0..64).flat_map(|key| words(&format!("GET {key}"))).collect();
-        let awake = traffic_of(&mut cluster, |cluster| {
-            for _ in 0..4 * SECONDS {
-                cluster.send(client, &reads);
-                pass_until(cluster, 250, |_| false);
-            }
-        });
-        rest(&mut cluster);
-        let join = traffic_of(&mut cluster, |cluster| {
-            cluster.join().expect("there is room");
-            settle(cluster);
-        });
-        let rate = |it: Traffic| [it.bytes, it.deliveries].map(|count| count / SECONDS / nodes as u64);
-        println!(
-            "{nodes} nodes: per node and second, idle {:?}, awake {:?}; a join {join:?}",
-            rate(idle),
-            rate(awake)
-        );
+fn a_change_of_members_concerns_only_the_groups_of_that_node() {
+    let mut cluster = grown(506, 10, 1, 12);
+    increment_all(&mut cluster, 0, 1);
+    let mut change = |node: usize, change: fn(&mut Cluster)| {
+        assert!(pass_until(&mut cluster, MILLIS, all_sleep));
+        let before = placements(&cluster);
+        change(&mut cluster);
+        settle(&mut cluster);
+        assert!(pass_until(&mut cluster, MILLIS, all_sleep));
+        let both = Vec::from_iter(before.into_iter().zip(placements(&cluster)));
+        for (before, after) in &both {
+            assert_eq!(before != after, before.1.contains(&node) || after.1.contains(&node), "{both:?}");
+            assert_eq!(after.1.len(), 3, "{both:?}");
+        }
+        assert!(both.iter().any(|(before, after)| before != after), "{both:?}");
+        both
+    };
+    change(10, |cluster| _ = cluster.join());
+    let replaced = change(10, |cluster| cluster.replace(10));
+    assert!(replaced.iter().all(|(before, after)| before.1 == after.1), "the replacement takes over: {replaced:?}");
+    change(3, |cluster| cluster.dismiss(3));
+    increment_all(&mut cluster, 10, 2);
+}
+
+/// The group changes its leader and falls asleep while a member is cut off.
+#[test]
+fn an_unreachable_member_keeps_no_group_awake() {
+    let mut cluster = grown(509, 9, 1, 1);
+    assert!(pass_until(&mut cluster, MILLIS, all_sleep));
+    let cut_off = nodes_with(&cluster, FIRST_DATA_GROUP, |it| !it.votes)[0];
+    (0..9).for_each(|other| cluster.cut(other, cut_off, 10 * MILLIS));
+    pass_until(&mut cluster, 3_000, |_| false);
+    let leader = nodes_with(&cluster, FIRST_DATA_GROUP, |it| it.leads)[0];
+    super::leadership::groups(&mut cluster, leader).set_leading(true, true);
+    let sleeps_anew = |cluster: &Cluster| {
+        nodes_with(cluster, FIRST_DATA_GROUP, |it| it.leads && it.sleeps).iter().any(|node| *node != leader)
+    };
+    assert!(pass_until(&mut cluster, MILLIS, sleeps_anew));
+    cluster.mend();
+    let know_the_leader = |cluster: &Cluster| {
+        let [known, told] = [leader, cut_off].map(|node| statuses(cluster, node)[2].leader);
+        known == told
+    };
+    assert!(pass_until(&mut cluster, MILLIS, know_the_leader));
+    increment_all(&mut cluster, cut_off, 1);
+}
+
+#[test]
+fn planted_bugs_are_caught() {
+    for (bug, test) in [
+        ("members-listed-in-every-group", "a_change_of_members_concerns_only_the_groups_of_that_node"),
+        ("removed-member-overlooked", "a_change_of_members_concerns_only_the_groups_of_that_node"),
+        ("returned-member-uninformed", "an_unreachable_member_keeps_no_group_awake"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::scale::{test}")]);
     }
 }

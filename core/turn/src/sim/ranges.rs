@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pinion_shard::catalog::Catalog;
-use pinion_shard::{FIRST_DATA_GROUP, GroupId, Groups};
+use pinion_shard::{FIRST_DATA_GROUP, GroupId, Groups, Standing};
 
 use super::Cluster;
 
@@ -26,9 +26,11 @@ impl Cluster {
         let Some(catalog) = self.catalog() else { return false };
         let follows = |core: &Groups| {
             let has_its_range = |id: GroupId| {
-                core.machine(id).zip(catalog.groups.get(&id.0)).is_some_and(|(machine, record)| {
-                    let state = machine.state();
+                catalog.groups.get(&id.0).is_some_and(|record| {
                     // A node without a replica of the group owns nothing.
+                    let Some(state) = core.machine(id).map(|machine| machine.state()) else {
+                        return core.standing(id) == Some(&Standing::Sound);
+                    };
                     state.owned().is_empty()
                         || (state.slots(), state.epoch()) == (record.slots.clone(), record.epoch)
                 })

@@ -6,6 +6,7 @@ use raft::eraftpb::EntryType;
 
 use super::{GroupPlan, Holding, Options, RecoveryError};
 use crate::apply::State;
+use crate::directory::vacant::is_vacated;
 use crate::{Configuration, GroupId, ReplicaId, batches};
 
 /// The usable parts of a replica.
@@ -58,12 +59,12 @@ impl<'l> Replica<'l> {
     fn is_log_damaged(&self) -> bool {
         // Copied tables may be ahead of the log, but never behind its start.
         let is_outdated = |log: &RecoveredGroup| self.state.copied && log.first <= self.boundary.index.next();
-        !self.log.is_some_and(|log| log.lost.is_none() && (self.is_continued || is_outdated(log)))
+        !self.log.is_some_and(|log| log.lost.is_none() && (self.is_continued || is_outdated(log) || is_vacated(log)))
     }
 
     /// Whether the tables are in use and the log continues them without a loss.
     pub fn is_whole(&self) -> bool {
-        self.tree.is_some() && !self.is_log_damaged()
+        self.tree.is_some() && !self.is_log_damaged() && !self.log.is_some_and(is_vacated)
     }
 
     /// Whether some rows cannot be read. This reads all tables.

@@ -19,10 +19,10 @@ pub(in crate::groups) struct CheckpointRemoval {
 }
 
 impl CheckpointRemoval {
-    fn is_needed(Checkpoint { job, target, .. }: Checkpoint, replica: Option<&Group>, env: &Env) -> bool {
+    fn is_needed(Checkpoint { job, target, .. }: Checkpoint, replica: Option<&Group>, is_vacant: bool, env: &Env) -> bool {
         let Some(catalog) = env.current_catalog() else { return true };
-        let Some(group) = replica else { return !catalog.is_retired(GroupId(target)) };
         let has_ended = job < catalog.next_job && catalog.jobs.get(&job).is_none_or(|job| !job.is_running());
+        let Some(group) = replica else { return !(catalog.is_retired(GroupId(target)) || has_ended && is_vacant) };
         let apply = &group.machine.apply;
         let flushed = State::decode(&apply.tree().flushed().state).map_or(0, |state| state.tenure.decision.0);
         let is_decided = match apply.state().tenure.decision {
@@ -38,6 +38,7 @@ impl CheckpointRemoval {
     pub fn run<'a>(
         &mut self,
         replica_of: impl Fn(GroupId) -> Option<&'a Group>,
+        is_vacant: impl Fn(GroupId) -> bool,
         env: &mut Env,
     ) -> Option<u64> {
         if let Some((checkpoint, task)) = &self.removing {
@@ -53,7 +54,7 @@ impl CheckpointRemoval {
         own.peek()?;
         if self.next_sweep <= env.now.mono {
             if let Some(checkpoint) =
-                own.find(|it| !Self::is_needed(*it, replica_of(GroupId(it.target)), env))
+                own.find(|it| !Self::is_needed(*it, replica_of(GroupId(it.target)), is_vacant(GroupId(it.target)), env))
             {
                 let disk = env.disk.clone();
                 let removed = async move { remove_all(&disk, &checkpoint.dir()).await.is_ok() };

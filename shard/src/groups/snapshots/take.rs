@@ -15,6 +15,7 @@ use crate::apply::{Lanes, State};
 use crate::consensus::peer::{Notice, Part, Piece, Snapshot};
 use crate::consensus::storage::LogPoint;
 use crate::directory::snapshots::{TAKEN, dir_of};
+use crate::directory::vacant::hollow_boundary;
 use crate::group::{Event, Group};
 use crate::groups::env::{Env, Flight};
 use crate::limits::{
@@ -234,10 +235,8 @@ impl Snapshots {
         if !is_quiet || self.are_under_way() || node.term() < kept.term || env.wal.writable().is_err() {
             return;
         }
-        let mut state = State::default();
-        (state.configuration, state.copied, state.hollow) = (Some(configuration), true, true);
         group.forget_rows(ReplyError::TryAgain);
-        let boundary = Boundary { index: kept.index, term: kept.term, state: state.encode() };
+        let boundary = hollow_boundary(kept, Some(configuration));
         group.machine.apply.tree().excise(KeyRange { from: &[], to: None }, boundary);
         group.state.handle(Event::InstallBegan);
         self.takes = Takes::Entering(from, kept);

@@ -166,6 +166,11 @@ fn group_of(nodes: &(impl Nodes + ?Sized), at: usize, id: GroupId) -> Option<(&G
     nodes.cores(at).find_map(|core| Some((core, core.all().find(|group| group.id == id)?)))
 }
 
+/// The end of the log of a group that has no replica on this core.
+fn vacant_log_end(core: &Groups, id: GroupId) -> Option<LogIndex> {
+    core.vacant().find(|status| status.group == id.0).map(|status| LogIndex(status.committed))
+}
+
 /// Judges a replica against the others, if it leads.
 fn check_leader(nodes: &(impl Nodes + ?Sized), at: usize, group: &Group, now: Mono) -> Result<(), String> {
     if !group.node.is_leader() {
@@ -173,14 +178,26 @@ fn check_leader(nodes: &(impl Nodes + ?Sized), at: usize, group: &Group, now: Mo
     }
     let local = nodes.local(at, now);
     for there in (0..nodes.count()).filter(|there| *there != at) {
-        let Some((core, other)) = group_of(nodes, there, group.id) else { continue };
+        let Some((core, other)) = group_of(nodes, there, group.id) else {
+            // A leader that lacks the entry which removed the replica has been deposed.
+            let is_needed = |core: &Groups| {
+                group.configuration.voters.contains(&core.layout().replica())
+                    && vacant_log_end(core, group.id).is_some_and(|last| (LogIndex(1)..=group.configuration.index).contains(&last))
+            };
+            if nodes.cores(there).any(is_needed) {
+                return Err(format!("node {there} votes and has no replica"));
+            }
+            continue;
+        };
         let (layout, replica) = (core.layout(), other.node.replica());
         let is_founder =
             || layout.founders.contains(&replica) || layout.first_configuration(group.id).has(replica);
         if other.node.last().index == LogIndex(0) && group.node.counts(replica) && !is_founder() {
             return Err(format!("node {there} votes and has nothing"));
         }
-        let is_current = group.configuration.index >= other.configuration.index;
+        // A reopened replica may not know the configuration that removed it.
+        let removal = Some(other.configuration.index).filter(|index| *index > LogIndex(0));
+        let is_current = group.configuration.index >= removal.unwrap_or(other.log.flushed);
         if other.state.is_vacated()
             && is_current
             && group.configuration.voters.contains(&other.node.replica())
@@ -227,7 +244,7 @@ impl Judge {
     pub fn started(&mut self, nodes: &(impl Nodes + ?Sized), at: usize) -> Result<(), String> {
         self.views.retain(|(node, _), _| *node != at);
         for (core, group) in nodes.cores(at).flat_map(|core| core.ids().map(move |group| (core, group))) {
-            let last = core.replica(group).map_or(LogIndex(0), |replica| replica.last().index);
+            let last = core.replica(group).map(|it| it.last().index).or_else(|| vacant_log_end(core, group)).unwrap_or_default();
             for (_, Group { node: leader, .. }) in
                 (0..nodes.count()).filter_map(|there| group_of(nodes, there, group))
             {

@@ -1,7 +1,11 @@
 //! Groups with replicas on three of four nodes.
 
+use raft::eraftpb::{Message, MessageType};
+
 use super::*;
-use crate::FIRST_DATA_GROUP;
+use crate::consensus::peer::{Frame, Said};
+use crate::members::Level;
+use crate::{FIRST_DATA_GROUP, Term};
 use crate::group::Group;
 
 const SIZE: Size = Size { nodes: 4, places: 4, groups: 1, spreads: true };
@@ -25,18 +29,17 @@ fn run_until(
     Ok(())
 }
 
+fn cores(cluster: &Cluster) -> impl Iterator<Item = &crate::Groups> {
+    cluster.places.iter().flat_map(|place| &place.node).flat_map(SimNode::cores)
+}
+
 /// Waits until the group sleeps on all nodes: then one has no rows, and knows who leads.
 fn fall_asleep(cluster: &mut Cluster) -> Result<(), String> {
-    run_until(cluster, "asleep", |cluster| {
-        let cores = cluster.places.iter().flat_map(|place| &place.node).flat_map(SimNode::cores);
-        cores.map(crate::Groups::groups_asleep).sum::<usize>() == SIZE.nodes
-    })?;
-    let leader = groups(cluster).find(|group| group.node.is_leader()).map(|group| group.node.replica());
-    let outside: Vec<_> = groups(cluster).filter(|group| group.outside.is_some()).collect();
-    let [outside] = outside[..] else { return Err(cluster.describe()) };
-    let rows = outside.machine.apply.tree().metrics();
-    assert_eq!((rows.memtable_bytes, rows.level_bytes.iter().sum()), (0, 0_u64), "seed {}", cluster.seed);
-    assert_eq!(outside.outside.as_ref().map(|notice| notice.from), leader);
+    run_until(cluster, "asleep", |cluster| cores(cluster).map(crate::Groups::groups_asleep).sum::<usize>() == SIZE.nodes)?;
+    let leader = groups(cluster).find(|group| group.node.is_leader()).map(|it| it.node.replica().node().0);
+    let statuses = cores(cluster).flat_map(|core| core.statuses(FIRST_DATA_GROUP..GroupId(u32::MAX)));
+    let outside: Vec<_> = statuses.filter(|it| !it.votes).map(|it| (it.bytes, it.leader)).collect();
+    assert_eq!(outside, [(0, leader)], "seed {}", cluster.seed);
     assert!(cluster.agrees());
     Ok(())
 }
@@ -59,5 +62,42 @@ fn replicas_move_away_and_back() -> Result<(), String> {
         }
         assert!(groups(&cluster).any(|group: &Group| group.state.is_vacated()), "seed {seed}");
     }
+    Ok(())
+}
+
+/// A candidate with an older configuration may need the vote of a node that has closed its replica.
+#[test]
+fn a_vacancy_votes_by_the_term_and_the_log_that_it_had() -> Result<(), String> {
+    let mut cluster = Cluster::found(0, SIZE)?;
+    run_until(&mut cluster, "upgraded", |cluster| {
+        let nodes = cluster.places.iter_mut().flat_map(|place| &mut place.node);
+        nodes.for_each(|node| node.cores_mut()[0].raise_level(&|_| Some(Level::OWN)));
+        groups(cluster).all(|group| group.configuration.members.level == Level::OWN)
+    })?;
+    run_until(&mut cluster, "moved", |cluster| cluster.move_replica(0))?;
+    run_until(&mut cluster, "empty", |cluster| groups(cluster).any(|group| group.state.is_vacated()))?;
+    let removed = groups(&cluster).find(|group| group.state.is_vacated()).expect("it was awaited");
+    let (to, from) = (removed.node.replica(), removed.configuration.voters[0]);
+    let last = removed.node.last();
+    let mut term = Term(0);
+    run_until(&mut cluster, "closed", |cluster| {
+        let removed = groups(cluster).find(|group| group.node.replica() == to);
+        removed.inspect(|group| term = group.node.term()).is_none()
+    })?;
+
+    let mut nodes = cluster.places.iter_mut().flat_map(|place| &mut place.node);
+    let node = nodes.find(|node| node.layout().replica() == to).expect("it runs");
+    let mut votes_for = |term, index| {
+        let (log_term, mut message) = (last.term.0, Message::default());
+        message.set_msg_type(MessageType::MsgRequestVote);
+        let message = Message { from: from.0, to: to.0, term, index, log_term, ..message };
+        let (common, condition) = Default::default();
+        node.receive(&Frame(Said::Raft { group: FIRST_DATA_GROUP, message, round: 0, common, condition }).to_bytes());
+        (0..150).for_each(|_| node.turn_at(node.now().mono.plus_millis(1)));
+        node.replica(FIRST_DATA_GROUP).is_some_and(|replica| replica.stored_hard_state().vote == from.0)
+    };
+    assert!(!votes_for(term.0, last.index.0), "it may have voted in this term");
+    assert!(!votes_for(term.0 + 1, last.index.0 - 1), "the candidate lacks a committed entry");
+    assert!(votes_for(term.0 + 2, last.index.0));
     Ok(())
 }

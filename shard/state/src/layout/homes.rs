@@ -95,6 +95,12 @@ impl Layout {
     /// The same layout with another home for a group, or without the group.
     #[doc(hidden)]
     pub fn with_home(&self, group: GroupId, home: Option<Home>, catalog_version: u64) -> Self {
+        self.with_homes(&[group], home.as_slice(), catalog_version)
+    }
+
+    /// The same for several groups, in ascending order.
+    #[doc(hidden)]
+    pub fn with_homes(&self, groups: &[GroupId], new: &[Home], catalog_version: u64) -> Self {
         let founded = || {
             let home = |spec: &super::GroupSpec| Home {
                 group: spec.id.0,
@@ -106,8 +112,8 @@ impl Layout {
         };
         let mut homes = self.homes.clone().unwrap_or_else(founded);
         homes.catalog_version = homes.catalog_version.max(catalog_version);
-        homes.groups.retain(|home| home.group != group.0);
-        homes.groups.extend(home);
+        homes.groups.retain(|home| groups.binary_search(&GroupId(home.group)).is_err());
+        homes.groups.extend_from_slice(new);
         tiny_sort::stable::sort_by_key(&mut homes.groups, |home| home.group);
         Self { homes: Some(homes), ..self.clone() }
     }

@@ -32,7 +32,7 @@ use crate::{GroupId, LogIndex, ReplicaId, planted};
 pub struct Configuration {
     /// Of its entry; 0 as the group was founded.
     pub index: LogIndex,
-    /// The nodes of the cluster.
+    /// The nodes of the cluster. A data group of a large cluster leaves `replicas` empty.
     pub members: Members,
     /// Which of them shall have replicas in the end; `None`: all of them.
     pub placement: Option<Placement>,
@@ -73,6 +73,20 @@ impl Configuration {
             && self.outgoing.is_empty()
             && self.learners.is_empty()
             && self.members.all().eq(only)
+    }
+
+    /// Whether only the catalog has the list of members.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn omits_members(&self) -> bool {
+        self.members.replicas.is_empty()
+    }
+
+    /// Whether it is that of a group in a [large](Members::is_large) cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_of_large_cluster(&self) -> bool {
+        self.omits_members() || self.members.is_large()
     }
 
     /// The replicas that the group shall have.

@@ -23,6 +23,9 @@ impl Level {
     pub const FILTERS: Self = Self(2);
     /// The election timeout is a cluster-wide setting.
     pub(crate) const ELECTION_TIMEOUT: Self = Self(2);
+    /// A node deletes the tree of a group that has left it. In a large cluster, data groups omit the member list.
+    #[doc(hidden)]
+    pub const VACANCIES: Self = Self(2);
     /// The highest that this program has.
     pub const OWN: Self = Self::LONG_MEMBERS;
 

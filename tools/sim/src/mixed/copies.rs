@@ -37,8 +37,12 @@ impl Copies {
                 return Err(format!("a core of {node:?} has stopped: {why}"));
             }
             let data = core.ids().filter(|id| *id >= FIRST_DATA_GROUP);
-            for (group, machine) in data.filter_map(|id| Some((id, core.machine(id)?))) {
-                let (holders, state) = (self.0.entry(group).or_default(), machine.state());
+            for group in data {
+                let holders = self.0.entry(group).or_default();
+                let Some((machine, state)) = core.machine(group).map(|it| (it, it.state())) else {
+                    holders.applied.remove(&node);
+                    continue;
+                };
                 if machine.lacks_rows() {
                     // A replica under repair keeps its old rows. One that has left deletes them.
                     if !state.is_founded() {

@@ -15,7 +15,8 @@ use pinion_tools::process::Running;
 use super::nodes::{self, Connection, WAIT_SECONDS};
 use crate::{built, oracle};
 
-const NODES: usize = 3;
+/// One more than a group has replicas.
+const NODES: usize = 4;
 const CLIENTS: usize = 6;
 /// Keys written at each step of the upgrade, beside the load.
 const KEYS_PER_STEP: usize = 200;
@@ -128,6 +129,44 @@ fn write_collections(site: &Site, node: usize, step: usize) {
     }
 }
 
+/// Gives each node an ACL file with one more user.
+fn add_user(site: &mut Site) {
+    for (server, ..) in &mut site.servers {
+        let file = server.data_dir.with_extension("acl");
+        let users = "user default on nopass ~* &* +@all\nuser reader on >secret ~step:* &news +get +subscribe\n";
+        std::fs::write(&file, users).expect("the directory is writable");
+        server.arguments.push(format!("--aclfile={}", file.display()));
+    }
+}
+
+/// That user can log in on every node, read, and get the messages of every node.
+fn assert_user_works(site: &Site) {
+    let mut subscribers = Vec::from_iter((0..NODES).map(|node| Connection::to(site, node)));
+    for connection in &mut subscribers {
+        assert!(accepted(connection.call_once(&["AUTH", "reader", "wrong"])).is_err());
+        connection.call(&["AUTH", "reader", "secret"]);
+        assert_eq!(connection.call(&["GET", "step:0:0"]).text().as_deref(), Some("0-0;"));
+        connection.call(&["SUBSCRIBE", "news"]);
+    }
+    for node in 0..NODES {
+        let receivers = Connection::to(site, node).call(&["PUBLISH", "news", "text"]);
+        assert_eq!(receivers, Value::Int(NODES as i64), "from node {node}");
+    }
+}
+
+/// The release has an empty tree for each group without a replica. The upgraded nodes delete these.
+fn assert_empty_trees_go(site: &Site) {
+    let counts = || {
+        let (survey, directories) = (nodes::survey(site)?, site.servers.iter().map(|it| &it.0.data_dir));
+        let replicas = survey.members.iter().flat_map(|it| it.replicas.values()).filter(|it| it.votes).count();
+        let entries = directories.flat_map(|dir| std::fs::read_dir(dir).expect("it exists")).flatten();
+        let trees = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("tree-")).count();
+        assert!(replicas < NODES * survey.groups().len(), "every node has every group");
+        (trees == replicas).then_some(()).ok_or(format!("{trees} trees for {replicas} replicas"))
+    };
+    within(WAIT_SECONDS, counts).expect("the empty trees are deleted");
+}
+
 /// Replaces the nodes of `old` by those of `new`, one at a time. Returns the number of steps written.
 fn upgrade(old: &Site, new: &Site, running: &mut Vec<Running>, has_collections: bool) -> usize {
     let missing: Vec<&Feature> = FEATURES.iter().filter(|feature| !knows(old, 0, feature.command)).collect();
@@ -155,6 +194,9 @@ fn upgrade(old: &Site, new: &Site, running: &mut Vec<Running>, has_collections: 
         new.wait_for(node, &mut running[node]).expect("the new server becomes ready");
         nodes::wait_until_healthy(new);
         write(node);
+        if has_collections {
+            assert_user_works(new);
+        }
         println!("node {} runs the new server", node + 1);
         for feature in added() {
             if node + 1 < NODES {
@@ -217,7 +259,11 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
     let current = built::program("pinion").expect("the server is built");
     let dir = oracle::fresh_dir("upgrade");
     println!("data and logs stay in {} if the test fails", dir.display());
-    let old = nodes::site(Path::new(&released), &dir, NODES);
+    let mut old = nodes::site(Path::new(&released), &dir, NODES);
+    let help = std::process::Command::new(&released).arg("--help").output().expect("the released program runs");
+    if String::from_utf8_lossy(&help.stdout).contains("--aclfile") {
+        add_user(&mut old);
+    }
     let mut new = Site { servers: old.servers.clone(), network: None, disk: None };
     new.servers.iter_mut().for_each(|(server, ..)| server.program.clone_from(&current));
 
@@ -235,6 +281,7 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
             .expect("the level rises");
     }
 
+    assert_empty_trees_go(&new);
     share_users(&new);
 
     drop(running);
@@ -243,6 +290,9 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
     drop(outdated);
     let running = nodes::start_all(&new);
     assert_rows(&new, steps, has_collections);
+    if has_collections {
+        assert_user_works(&new);
+    }
     drop(running);
     let _ = std::fs::remove_dir_all(&dir);
 }

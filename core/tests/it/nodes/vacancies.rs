@@ -1,0 +1,125 @@
+//! A node keeps no tree for a group without a replica there.
+
+use pinion_shard::recovery::Holding;
+use pinion_shard::{FIRST_DATA_GROUP, GroupId, ReplicaStatus};
+use pinion_wal::disk::sim::{PATTERNS, SimDisk};
+
+use super::leadership::groups;
+use super::ranges::{QUARTER, merge, split};
+use super::recovery::{crash_all, disk_of, recovered};
+use super::scale::{grown, increment_all, nodes_with, pass_until, settle};
+use super::transactions::Scene;
+use super::*;
+
+fn disk(cluster: &mut Cluster, node: usize) -> &mut SimDisk {
+    cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs")
+}
+
+fn data_groups(cluster: &mut Cluster, node: usize) -> Vec<ReplicaStatus> {
+    groups(cluster, node).statuses(FIRST_DATA_GROUP..GroupId(u32::MAX)).collect()
+}
+
+#[track_caller]
+fn assert_trees_follow_replicas(cluster: &mut Cluster) {
+    settle(cluster);
+    pass_until(cluster, 5_000, |_| false);
+    for node in 0..cluster.count() {
+        for status in data_groups(cluster, node) {
+            let prefix = format!("tree-{:08}/", status.group);
+            let has_tree = disk(cluster, node).image().paths().iter().any(|(path, _)| path.starts_with(&prefix));
+            let has_machine = groups(cluster, node).machine(GroupId(status.group)).is_some();
+            assert_eq!((has_tree, has_machine), (status.votes, status.votes), "node {node}: {status:?}");
+            assert!(status.leader.is_some());
+        }
+    }
+}
+
+/// Four nodes with one group. Returns a follower, and the node without a replica.
+fn four(default: u64) -> (Cluster, usize, usize) {
+    let mut cluster = grown(default, 4, 1, 1);
+    increment_all(&mut cluster, 0, 1);
+    pass_until(&mut cluster, 2_000, |_| false);
+    let follower = nodes_with(&cluster, FIRST_DATA_GROUP, |it| it.votes && !it.leads)[0];
+    let free = nodes_with(&cluster, FIRST_DATA_GROUP, |it| !it.votes)[0];
+    (cluster, follower, free)
+}
+
+#[track_caller]
+fn begin_move(cluster: &mut Cluster, from: usize, to: usize) {
+    let leader = nodes_with(cluster, FIRST_DATA_GROUP, |it| it.leads)[0];
+    let (client, seen) = (cluster.connect(leader, 0), data_groups(cluster, leader)[0].configuration);
+    let order = format!("PINION GROUP 16 MOVE {:012x} {:012x} {seen}", from + 1, to + 1);
+    assert_eq!(settled(cluster, client, &order), "+OK\r\n");
+}
+
+fn has_replica(cluster: &mut Cluster, node: usize) -> bool {
+    groups(cluster, node).machine(FIRST_DATA_GROUP).is_some()
+}
+
+#[test]
+fn trees_follow_splits_joins_and_merges() {
+    let mut scene = Scene::of(grown(520, 4, 1, 1), Default::default());
+    increment_all(&mut scene.cluster, 0, 1);
+    (1..4).for_each(|quarters| _ = scene.run(&split(quarters * QUARTER)));
+    let joiner = scene.cluster.join().expect("there is room");
+    assert_trees_follow_replicas(&mut scene.cluster);
+    assert_eq!(data_groups(&mut scene.cluster, joiner).len(), 4);
+    increment_all(&mut scene.cluster, joiner, 2);
+    scene.run(&merge(QUARTER));
+    assert!(pass_until(&mut scene.cluster, 6 * MILLIS, Cluster::has_settled_ranges));
+    assert_trees_follow_replicas(&mut scene.cluster);
+    increment_all(&mut scene.cluster, joiner, 3);
+}
+
+/// D1: the node crashes between any two disk operations while it deletes the tree, and while it makes it again.
+#[test]
+fn a_replica_leaves_and_returns_across_crashes() {
+    let (mut cluster, node, other) = four(521);
+    for operations in 0..24 {
+        let crash = |cluster: &mut Cluster| {
+            let disk = disk(cluster, node);
+            disk.halt_after(Some(disk.completed() + operations as u64));
+            pass_until(cluster, 300, |_| false);
+            cluster.crash(node, PATTERNS[operations % PATTERNS.len()]);
+            cluster.disk_mut(node).expect("it is down").halt_after(None);
+            cluster.restart(node);
+        };
+        begin_move(&mut cluster, node, other);
+        assert!(cluster.run_until(MILLIS, |cluster| !has_replica(cluster, node)));
+        crash(&mut cluster);
+        assert_eq!(groups(&mut cluster, node).groups_in_repair(), 0, "it takes the tree for lost");
+        assert_trees_follow_replicas(&mut cluster);
+
+        begin_move(&mut cluster, other, node);
+        let is_added = |it: &ReplicaStatus| it.followers.len() == 3;
+        assert!(cluster.run_until(MILLIS, |it| !nodes_with(it, FIRST_DATA_GROUP, is_added).is_empty()));
+        crash(&mut cluster);
+        assert_trees_follow_replicas(&mut cluster);
+        increment_all(&mut cluster, node, operations + 2);
+    }
+    assert!(pass_until(&mut cluster, MILLIS, |it| pinion_shard::cluster::agree(it.running_cores())));
+}
+
+#[test]
+fn counters_outlive_a_replica() {
+    let (mut cluster, _, free) = four(522);
+    let leader = nodes_with(&cluster, FIRST_DATA_GROUP, |it| it.leads)[0];
+    let client = cluster.connect(leader, 0);
+    assert_eq!(settled(&mut cluster, client, "GET absent"), "$-1\r\n");
+    begin_move(&mut cluster, leader, free);
+    assert!(cluster.run_until(MILLIS, |cluster| !has_replica(cluster, leader)));
+    assert_eq!(groups(&mut cluster, leader).lookups(), (0, 1));
+}
+
+#[test]
+fn a_recovery_does_not_report_a_deleted_tree_as_damage() {
+    let (mut cluster, node, other) = four(523);
+    begin_move(&mut cluster, node, other);
+    assert_trees_follow_replicas(&mut cluster);
+    crash_all(&mut cluster);
+    let (image, plan, _) = recovered(cluster.disk_mut(node).expect("it is down").image(), &[]);
+    assert_eq!((plan.groups[0].holding, plan.groups[0].is_log_damaged), (Holding::NoReplica, false));
+    *cluster.disk_mut(node).expect("it is down") = disk_of(&image);
+    cluster.restart(node);
+    increment_all(&mut cluster, node, 1);
+}

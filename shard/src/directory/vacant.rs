@@ -1,0 +1,47 @@
+//! How a data directory shows that the node has no replica of a group.
+//!
+//! Such a group is *vacant*: it has a log record, and no tree. The record tells it from a group whose tree
+//! was lost. Either it is still the first record, or it has the vote [`VACATED`].
+
+use pinion_lsm::{Boundary, Engine, OpenError, TreeId};
+use pinion_wal::RecoveredGroup;
+use pinion_wal::disk::{Cause, Disk};
+
+use super::snapshots::remove_leftovers;
+use crate::apply::State;
+use crate::consensus::storage::LogPoint;
+use crate::{Configuration, FIRST_DATA_GROUP, GroupId, Layout, LogIndex, Term};
+
+/// The vote that a node logs before it deletes an empty tree. No replica has this id, so Raft gives no
+/// further vote in that term.
+pub(crate) const VACATED: u64 = u64::MAX;
+
+/// Whether the node has deleted the tree of this log on purpose.
+pub(crate) const fn is_vacated(log: &RecoveredGroup) -> bool {
+    log.hard_state.vote == VACATED && log.entries.is_empty() && log.lost.is_none()
+}
+
+/// Whether a group with this log needs no tree.
+pub(crate) fn needs_no_tree(layout: &Layout, group: GroupId, log: &RecoveredGroup) -> bool {
+    let is_unused = (log.hard_state.term, log.first) == (Term(0), LogIndex(1))
+        && log.entries.is_empty()
+        && log.lost.is_none();
+    group >= FIRST_DATA_GROUP
+        && (is_vacated(log) || (is_unused && !layout.first_configuration(group).has(layout.replica())))
+}
+
+/// The boundary of a tree that lacks the rows up to `last`, because its replica was removed.
+pub(crate) fn hollow_boundary(last: LogPoint, configuration: Option<Configuration>) -> Boundary {
+    let mut state = State::default();
+    (state.configuration, state.copied, state.hollow) = (configuration, true, true);
+    Boundary { index: last.index, term: last.term, state: state.encode() }
+}
+
+/// Deletes the tree of a group, if there is one, and what snapshots and earlier attempts have left.
+pub(crate) async fn delete_tree(disk: &Disk, engine: &Engine, group: GroupId) -> Result<(), OpenError> {
+    remove_leftovers(disk, &[group]).await;
+    match engine.drop_tree(TreeId(group.0)).await {
+        Err(OpenError::Disk(error)) if error.cause == Cause::NotFound => Ok(()),
+        dropped => dropped,
+    }
+}

@@ -1,0 +1,100 @@
+//! Measures the memory and the traffic per node in simulated clusters of the given sizes.
+//!
+//! `docs/internals/scale.md` describes the method and has the figures.
+#![expect(unsafe_code, reason = "an allocator is unsafe to implement")]
+#![expect(clippy::print_stdout, reason = "the figures are the result")]
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::convert::Infallible;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use pinion_host::allocator::Allocator;
+use pinion_shard::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
+use pinion_shard::{FIRST_DATA_GROUP, GroupId, Groups};
+use pinion_turn::sim::{Cluster, NodeOptions};
+use pinion_wal::disk::sim::Pattern;
+
+const GROUPS_PER_NODE: usize = 4;
+/// The length of each measurement, in simulated seconds.
+const SECONDS: u64 = 10;
+
+struct Counting(AtomicUsize);
+
+#[global_allocator]
+static HEAP: Counting = Counting(AtomicUsize::new(0));
+
+// SAFETY: all calls are passed on unchanged.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        self.0.fetch_add(layout.size(), Relaxed);
+        // SAFETY: the caller's guarantees are passed on.
+        unsafe { Allocator.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        self.0.fetch_sub(layout.size(), Relaxed);
+        // SAFETY: as in `alloc`.
+        unsafe { Allocator.dealloc(block, layout) }
+    }
+}
+
+/// Returns the bytes that the nodes have sent to each other meanwhile.
+fn pass(cluster: &mut Cluster, seconds: u64) -> u64 {
+    let (end, before) = (cluster.now().plus_millis(seconds * 1_000), cluster.traffic().bytes);
+    while cluster.now() < end {
+        let Ok(()) = cluster.pass_moment(10_000, |_, _, _| Ok::<_, Infallible>(()));
+    }
+    cluster.traffic().bytes - before
+}
+
+fn is_at_rest(cluster: &Cluster) -> bool {
+    let sleeps = |core: &Groups| core.groups_asleep() + 2 == core.ids().count();
+    cluster.is_whole() && cluster.serves() && cluster.running_cores().all(sleeps)
+}
+
+fn measure(nodes: usize) {
+    let groups = u32::try_from(nodes * GROUPS_PER_NODE).expect("the size was checked");
+    let mut options = NodeOptions::small(1, groups, 1);
+    options.replication_factor = Some(REPLICATION_FACTOR);
+    // Each segment begins with the state of all groups.
+    options.shard.wal.segment_bytes = 256 << 10;
+    options.shard.wal.retained_bytes_max = 1 << 20;
+    let mut cluster = Cluster::start(vec![options; MEMBERS_MAX]);
+    pass(&mut cluster, 2);
+    while cluster.count() < nodes - 1 {
+        cluster.join();
+    }
+    while !is_at_rest(&cluster) {
+        assert!(cluster.now().0 < 600_000_000_000, "the cluster does not come to rest");
+        pass(&mut cluster, 1);
+    }
+    pass(&mut cluster, SECONDS / 2);
+
+    let joiner = cluster.join().expect("the size was checked");
+    let joining = pass(&mut cluster, SECONDS);
+    assert!(is_at_rest(&cluster), "the join takes longer than the measurement");
+    let idle = pass(&mut cluster, SECONDS);
+    let core = cluster.running_cores().nth(joiner).expect("it has joined");
+    let moved = core.statuses(FIRST_DATA_GROUP..GroupId(u32::MAX)).filter(|it| it.votes).count();
+
+    // A crash frees all of a node but its simulated disk.
+    let before = HEAP.0.load(Relaxed);
+    (0..nodes).for_each(|node| cluster.crash(node, Pattern::Everything));
+    let heap = before - HEAP.0.load(Relaxed);
+    let per_node = |bytes: u64| bytes as f64 / nodes as f64 / 1e3;
+    println!(
+        "{nodes} nodes, per node: {:.0} kB of heap, {:.1} kB/s when idle, {:.1} kB more for a join that moves {moved} replicas",
+        per_node(heap as u64),
+        per_node(idle / SECONDS),
+        per_node(joining.saturating_sub(idle)),
+    );
+}
+
+fn main() -> Result<(), &'static str> {
+    let size = |text: String| text.parse().ok().filter(|nodes| (9..=500).contains(nodes));
+    let sizes: Option<Vec<usize>> = std::env::args().skip(1).map(size).collect();
+    let sizes = sizes.filter(|sizes| !sizes.is_empty()).ok_or("name cluster sizes from 9 to 500, such as 25 200")?;
+    sizes.into_iter().for_each(measure);
+    Ok(())
+}
