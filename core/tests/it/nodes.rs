@@ -20,6 +20,7 @@ mod gateways;
 mod hand_overs;
 mod interest;
 mod keyspace;
+mod keyviz;
 mod laggards;
 mod large_copies;
 mod large_reads;

@@ -115,8 +115,8 @@ impl<O: Owner> Context<'_, O> {
     }
 
     const fn bus(&mut self) -> pubsub::Context<'_> {
-        let Self { bus, connections, cluster, live, clock, .. } = self;
-        pubsub::Context { bus, connections, cluster, live, clock }
+        let Self { bus, connections, cluster, live, clock, owner, .. } = self;
+        pubsub::Context { bus, connections, cluster, live, clock, history: *owner }
     }
 
     const fn sender(&mut self) -> Sender<'_> {

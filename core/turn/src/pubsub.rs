@@ -11,11 +11,13 @@
 //! | `batches` | sends batches and collects their results |
 //! | `interest` | tells other nodes which messages this one needs |
 //! | `changes` | routes changed keys and redirected invalidations |
+//! | `load` | heat maps, which the bus also collects |
 //! | `setting` | spreads `notify-keyspace-events` through the cluster |
 
 mod batches;
 mod changes;
 mod interest;
+pub mod load;
 mod queries;
 mod setting;
 
@@ -163,6 +165,7 @@ pub struct Context<'a> {
     pub cluster: &'a mut Cluster,
     pub live: &'a Seen<Live>,
     pub clock: &'a TurnClock,
+    pub history: &'a dyn load::History,
 }
 
 impl Context<'_> {

@@ -190,6 +190,10 @@ tagged! {
         /// Query: nothing. It replaces a message that the receiver's filter rejects, so that later queries keep
         /// their numbers.
         11 Skip {},
+        /// Query: draw the heat map of each core, and count the nodes. Needs feature level 2.
+        12 Load { column_ms: u32, columns: u32 },
+        /// Result: an encoded heat map.
+        13 Loaded { query: u32, map: &'a [u8] },
     }
 }
 

@@ -1,24 +1,35 @@
-//! PINION KEYVIZ: the load that this node served, by time and slot, with its hottest keys.
-//!
-//! The reply is `[reads, writes, keys]`. `reads` and `writes` have an array for each column of time,
-//! the oldest first, with a count for each band of slots. `keys` has `[name, length, slot, reads,
-//! writes]` for each key, the hottest first. A long name is cut. The name is null if the user may not
-//! read the key.
+//! PINION KEYVIZ: the load that this node or all nodes served, by time and slot, with the hottest keys.
 
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::exchange::message::Subject;
-use pinion_command::command::{CommandId, Grid};
+use pinion_command::command::{CommandError, CommandId, Grid};
 use pinion_command::protocol::resp::Encoder;
 use pinion_host::ConnId;
-use pinion_shard::traffic::{Counts, HeatMap, HotKey};
+use pinion_shard::members::Level;
+use pinion_shard::traffic::HeatMap;
 
 use super::Context;
 use crate::connection::gathering::Report as Kind;
+use crate::pubsub::load::encode_heat_map;
+
+const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
+    "TRYAGAIN the load of all nodes needs feature level 2: upgrade every node, or ask each one by itself",
+);
 
 impl<O: Owner> Context<'_, O> {
     pub(super) fn ask_heat_map(&mut self, conn: ConnId, command: CommandId, grid: Grid) {
         let detail = [grid.column_ms, grid.columns].map(u32::to_le_bytes);
         self.ask_cores(conn, command, Kind::HeatMap(grid), Subject::HeatMap, detail.as_flattened());
+    }
+
+    pub(super) fn ask_heat_maps_of_all(&mut self, conn: ConnId, grid: Grid) {
+        match self.owner.members().filter(|members| members.level >= Level::LOAD_QUERIES) {
+            Some(members) => {
+                let nodes = members.all().count() as u64;
+                self.bus().ask_load(conn, grid, nodes);
+            }
+            None => self.connections.refuse(conn, &LEVEL_TOO_LOW),
+        }
     }
 
     pub(super) fn describe_heat_map(&self, detail: &[u8], out: &mut Vec<u8>) {
@@ -35,26 +46,7 @@ impl<O: Owner> Context<'_, O> {
     ) {
         let mut map = HeatMap::new(grid.column_ms.into(), grid.columns as usize);
         answers.iter().for_each(|answer| map.add_encoded(answer));
-        encoder.array(3);
-        for count in [|counts: &Counts| counts.reads, |counts: &Counts| counts.writes] {
-            encoder.array(map.columns().len());
-            for bands in map.columns() {
-                encoder.array(bands.len());
-                bands.iter().for_each(|counts| encoder.integer(count(counts).round() as i64));
-            }
-        }
-        let user = self.connections.router.conns.get(conn).map(|conn| conn.session.client.identity.user());
-        encoder.array(map.keys().len());
-        for HotKey { name, length, slot, counts } in map.keys() {
-            let whole_name = (name.len() == *length as usize).then_some(&name[..]);
-            encoder.array(5);
-            match user.is_some_and(|user| user.may_read_key(whole_name)) {
-                true => encoder.bulk(name),
-                false => encoder.null(),
-            }
-            let numbers =
-                [(*length).into(), (*slot).into(), counts.reads.round() as i64, counts.writes.round() as i64];
-            numbers.into_iter().for_each(|number| encoder.integer(number));
-        }
+        let user = self.connections.router.conns.get(conn).map(|conn| &**conn.session.client.identity.user());
+        encode_heat_map(&map, None, user, encoder);
     }
 }

@@ -85,6 +85,7 @@ impl<O: Owner> Context<'_, O> {
             }
             Report::Locks => (Kind::Clients(Told::Lines), Subject::Locks),
             Report::Plan => (Kind::Clients(Told::Lines), Subject::Plan),
+            Report::HeatMap(grid) if request.len() > 4 => return self.ask_heat_maps_of_all(conn, grid),
             Report::HeatMap(grid) => return self.ask_heat_map(conn, command, grid),
             Report::Catalog => return self.tell_catalog(conn),
             Report::Job => return self.ask_for_job(conn, &request),

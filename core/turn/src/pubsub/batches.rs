@@ -3,8 +3,10 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use pinion_command::command::Grid;
 use pinion_command::protocol::bus::{Item, Items, Packet};
 use pinion_host::Outbox;
+use pinion_shard::traffic::HeatMap;
 use pinion_shard::{CoreId, glob_matches};
 use pinion_wal::Mono;
 
@@ -25,6 +27,7 @@ pub(super) struct Results {
     counts: BTreeMap<u32, u64>,
     names: BTreeMap<u32, BTreeSet<Vec<u8>>>,
     name_bytes: usize,
+    pub maps: BTreeMap<u32, HeatMap>,
 }
 
 impl Results {
@@ -56,6 +59,7 @@ impl Results {
             match result {
                 Item::Counted { query, count } => self.add(query, count),
                 Item::Named { query, name } => self.add_name(query, name),
+                Item::Loaded { query, map } => self.maps.get_mut(&query).into_iter().for_each(|own| own.add_encoded(map)),
                 _ => {}
             }
         }
@@ -66,6 +70,11 @@ impl Results {
         self.counts.iter().for_each(|(&query, &count)| Item::Counted { query, count }.put(&mut out));
         for (&query, names) in &self.names {
             names.iter().for_each(|name| Item::Named { query, name }.put(&mut out));
+        }
+        for (&query, map) in &self.maps {
+            let mut encoded = Vec::new();
+            map.encode(&mut encoded);
+            Item::Loaded { query, map: &encoded }.put(&mut out);
         }
         out
     }
@@ -126,6 +135,10 @@ impl Context<'_> {
                     let names = self.connections.subscriptions.names(space);
                     let names = names.filter(|name| pattern == b"*" || glob_matches(pattern, name));
                     names.for_each(|name| results.add_name(query, name));
+                }
+                Item::Load { column_ms: column_ms @ 1.., columns: columns @ 1..=Grid::COLUMNS_MAX } => {
+                    results.maps.insert(query, self.history.draw(column_ms, columns));
+                    results.add(query, (self.bus.core.0 == 0).into());
                 }
                 Item::Find { client } if !is_foreign => {
                     results.add(query, self.connections.find_client(client).is_some().into());
@@ -209,8 +222,8 @@ impl Context<'_> {
     pub(super) fn relay(&mut self, guest: CoreId, its_ticket: u64, queries: Items<'_>, outbox: &mut Outbox) {
         let ticket = if its_ticket == 0 { 0 } else { self.bus.next_ticket() };
         let ask = Packet::Ask { ticket, is_foreign: true, queries };
-        let siblings = self.ask_siblings(ask, queries.0.len(), false, outbox);
         let results = self.evaluate(queries, true);
+        let siblings = self.ask_siblings(ask, queries.0.len(), !results.maps.is_empty(), outbox);
         if ticket != 0 {
             let (origin, deadline) = (Origin::Guest(guest, its_ticket), self.clock.now.mono);
             self.await_results(

@@ -1,6 +1,6 @@
 //! Turns commands into the queries of a batch, and the results into replies.
 
-use pinion_command::command::{CommandError, PubSubAsk, Tracking};
+use pinion_command::command::{CommandError, Grid, PubSubAsk, Tracking};
 use pinion_command::protocol::bus::{Item, Space};
 use pinion_command::protocol::resp::{Encoder, Request};
 use pinion_host::observe::stages::Stage;
@@ -8,6 +8,7 @@ use pinion_host::{ConnId, Outbox};
 
 use super::Context;
 use super::batches::Results;
+use super::load::encode_heat_map;
 use crate::connection::conn::{Fence, Place};
 use crate::connection::router::Committed;
 
@@ -62,6 +63,8 @@ pub(super) enum Waiter {
     Command(ConnId, Place, Form),
     /// CLIENT TRACKING ON, with the query that looks for the target of its redirect.
     Tracking(ConnId, Place, u32, Box<Tracking>),
+    /// PINION KEYVIZ with ALL, its query, and the number of members.
+    Load(ConnId, Place, u32, u64),
     Exec(Committed, Vec<Form>),
 }
 
@@ -152,6 +155,15 @@ impl Context<'_> {
         self.bus.open.waiters.push(Waiter::Command(conn, place, form));
     }
 
+    /// Replies with the sum of the heat maps of all `nodes`.
+    pub fn ask_load(&mut self, conn: ConnId, Grid { column_ms, columns }: Grid, nodes: u64) {
+        self.connections.portion().take_report();
+        (self.bus.open.needs_peers, self.bus.open.needs_all_cores) = (true, true);
+        let query = self.bus.open.push(Item::Load { column_ms, columns });
+        let place = self.fence(conn);
+        self.bus.open.waiters.push(Waiter::Load(conn, place, query, nodes));
+    }
+
     /// Replies with OK when all cores and all reachable nodes have the current settings.
     pub fn confirm_settings(&mut self, conn: ConnId) {
         self.bus.open.push_barrier(0);
@@ -201,7 +213,7 @@ impl Context<'_> {
         for waiter in waiters {
             reply.clear();
             let conn = match &waiter {
-                Waiter::Command(conn, ..) | Waiter::Tracking(conn, ..) => *conn,
+                Waiter::Command(conn, ..) | Waiter::Tracking(conn, ..) | Waiter::Load(conn, ..) => *conn,
                 Waiter::Exec(committed, _) => {
                     self.connections.router.gatherings.get_mut(committed.gathering).conn
                 }
@@ -224,6 +236,12 @@ impl Context<'_> {
                         Ok(()) => encoder.ok(),
                         Err(text) => encoder.error(&text),
                     }
+                    place
+                }
+                Waiter::Load(_, place, query, nodes) => {
+                    let user = self.connections.router.conns.get(conn).map(|it| &**it.session.client.identity.user());
+                    let missing = nodes.saturating_sub(results.count(query));
+                    encode_heat_map(&results.maps[&query], Some(missing), user, &mut encoder);
                     place
                 }
                 Waiter::Exec(committed, forms) => {

@@ -14,8 +14,8 @@ use crate::pubsub;
 impl<O: Owner> Core<O> {
     #[inline]
     pub(super) const fn bus(&mut self) -> pubsub::Context<'_> {
-        let Self { bus, connections, cluster, live, clock, .. } = self;
-        pubsub::Context { bus, connections, cluster, live, clock }
+        let Self { bus, connections, cluster, live, clock, owner, .. } = self;
+        pubsub::Context { bus, connections, cluster, live, clock, history: owner }
     }
 
     /// Looks at a command before it begins, while this core has a subscriber or a tracking client.

@@ -26,6 +26,9 @@ impl Level {
     /// A node deletes the tree of a group that has left it. In a large cluster, data groups omit the member list.
     #[doc(hidden)]
     pub const VACANCIES: Self = Self(2);
+    /// Nodes ask each other for their heat maps.
+    #[doc(hidden)]
+    pub const LOAD_QUERIES: Self = Self(2);
     /// The highest that this program has.
     pub const OWN: Self = Self::LONG_MEMBERS;
 

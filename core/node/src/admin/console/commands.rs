@@ -19,6 +19,7 @@ const ALLOWED: &[&str] = &[
     "PINION CATALOG",
     "PINION GROUPS _",
     "PINION KEYVIZ _ _",
+    "PINION KEYVIZ _ _ ALL",
     "PINION LATENCY _",
     "PINION RESOURCES",
     "PINION SLOWEST _",

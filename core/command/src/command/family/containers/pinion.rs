@@ -98,7 +98,7 @@ pub(in crate::command::family) const PINION: &[Spec] = &[
     },
     Spec {
         name: "pinion|keyviz",
-        arity: 4,
+        arity: -4,
         flags: "admin loading stale",
         categories: "@admin @slow @dangerous",
         tips: "nondeterministic_output",
@@ -317,15 +317,16 @@ fn groups(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
     Ok(Action::Report(Report::Groups { first: request.get(2).map_or(Ok(0), group)? }))
 }
 
-/// PINION KEYVIZ columns milliseconds.
+/// PINION KEYVIZ columns milliseconds [ALL].
 fn keyviz(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
     let number = |at| parse_i64(request.arg(at)).and_then(|number| u32::try_from(number).ok());
+    let ends_well = request.len() <= 5 && request.args(4).all(|word| word.eq_ignore_ascii_case(b"all"));
     match (number(2), number(3)) {
-        (Some(columns @ 1..=Grid::COLUMNS_MAX), Some(column_ms @ 1..)) => {
+        (Some(columns @ 1..=Grid::COLUMNS_MAX), Some(column_ms @ 1..)) if ends_well => {
             Ok(Action::Report(Report::HeatMap(Grid { column_ms, columns })))
         }
         _ => Err(CommandError::Text(
-            "ERR PINION KEYVIZ takes 1 to 120 columns, and then 1 to 4294967295 milliseconds for each",
+            "ERR PINION KEYVIZ takes 1 to 120 columns, 1 to 4294967295 milliseconds for each, and optionally ALL",
         )),
     }
 }

@@ -1,4 +1,4 @@
-// The heat map of this node's load by time and slot, and its hottest keys.
+// The heat map of the load by time and slot, and the hottest keys.
 
 import { call } from './api.js';
 import { bar, card, data, h, live, select, table } from './dom.js';
@@ -42,26 +42,27 @@ function draw(canvas, rates, peak) {
 export function loadView() {
   const period = select('Period', [[600, '10 minutes'], [3600, '1 hour'], [21600, '6 hours'], [86400, '1 day'], [604800, '7 days']]);
   const kind = select('Requests', [['all', 'reads and writes'], ['reads', 'reads'], ['writes', 'writes']]);
+  const nodes = select('Nodes', [['all', 'all nodes'], ['own', 'this node']]);
+  const gap = h('span', 'hint');
   const canvas = h('canvas', { role: 'img', ariaLabel: 'Requests by time and slot' });
   const [since, highest, pointed] = [h('span', ''), h('span', ''), h('span', '')];
-  const map = card('Heat map', h('span', 'buttons', 'served by this node:', kind, period), h('div', 'heat',
+  const map = card('Heat map', h('span', 'buttons', gap, nodes, kind, period), h('div', 'heat',
     h('div', 'axis', ...['slot 0', '4096', '8192', '12288', '16383'].map((text) => h('span', '', text))), canvas,
     h('div', 'axis', since, pointed, h('span', 'buttons', '0', h('i', 'ramp'), highest), h('span', '', 'now'))));
-  map.hidden = true;
 
   const hottest = live(async () => {
     const seconds = Number(period.value);
     const columns = Math.min(COLUMNS_MAX, seconds / COLUMN_SECONDS_MIN);
     const columnSeconds = seconds / columns;
-    const reply = await call('PINION', 'KEYVIZ', columns, columnSeconds * 1000);
-    const [reads, writes, keys] = /** @type {[number[][], number[][], HotKey[]]} */ (reply);
+    const reply = await call('PINION', 'KEYVIZ', columns, columnSeconds * 1000, ...(nodes.value === 'all' ? ['ALL'] : []));
+    const [reads, writes, keys, missing] = /** @type {[number[][], number[][], HotKey[], number?]} */ (reply);
+    gap.textContent = missing ? `No answer from ${missing} of the nodes` : '';
     const chosen = (/** @type {number} */ read, /** @type {number} */ written) =>
       (kind.value === 'writes' ? 0 : read) + (kind.value === 'reads' ? 0 : written);
     const rates = reads.map((bands, at) => bands.map((read, band) => chosen(read, writes[at][band]) / columnSeconds));
     const peak = Math.max(...rates.map((bands) => Math.max(...bands)));
     const start = Date.now() - seconds * 1000;
     draw(canvas, rates, peak);
-    map.hidden = false;
     since.textContent = time(start);
     highest.textContent = `${rate(peak)}/s per ${BAND_SLOTS} slots`;
     canvas.onmouseleave = () => pointed.replaceChildren();
@@ -84,8 +85,8 @@ export function loadView() {
     });
     return [card('Hottest keys', 'estimated from samples, averaged over the period',
       table(['Key', '>Slot', '>Reads/s', '>Writes/s', '>Share', ''], rows,
-        `No key has ${percent(SHARE_MIN)} of this node's requests in this period.`))];
+        `No key has ${percent(SHARE_MIN)} of the requests in this period.`))];
   });
-  period.onchange = kind.onchange = hottest.refresh;
+  nodes.onchange = period.onchange = kind.onchange = hottest.refresh;
   return { elements: [map, hottest.element], refresh: hottest.refresh, refreshMs: COLUMN_SECONDS_MIN * 1000 };
 }
