@@ -1,5 +1,8 @@
 //! A single server that has filled its own disk.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use pinion_tools::client::{Client, Value};
 use pinion_tools::cluster::site::START;
 use pinion_tools::cluster::survey::within;
@@ -12,9 +15,8 @@ use crate::{built, oracle};
 const VALUE_BYTES: usize = 3_000;
 const PIPELINE: usize = 100;
 
-fn start(server: &Server) -> (Running, Client) {
-    let log = std::env::temp_dir().join(format!("pinion-tools-{}-reserve/log", std::process::id()));
-    let mut running = server.start_with_log("0", log).expect("it starts");
+fn start(server: &Server, dir: &Path) -> (Running, Client) {
+    let mut running = server.start_with_log("0", dir.join("log")).expect("it starts");
     running.wait_until_ready(START).expect("it serves");
     (running, Client::connect(("127.0.0.1", server.port), START).expect("it listens"))
 }
@@ -72,11 +74,11 @@ fn a_single_node_frees_its_own_full_disk() {
     let arguments = ["--memory", "128MiB"].map(str::to_owned).to_vec();
     let server =
         Server { program, data_dir: disk.path().join("data"), port: free_port().expect("a port"), arguments };
-    let (running, mut client) = start(&server);
+    let (running, mut client) = start(&server, &dir);
     let end = fill(&mut client, 0, VALUE_BYTES);
     running.kill().expect("it runs");
 
-    let (_running, mut client) = start(&server);
+    let (_running, mut client) = start(&server, &dir);
     within(60, || {
         accepts_writes(&mut client).err().ok_or_else(|| fill(&mut client, end, VALUE_BYTES).to_string())
     })
@@ -101,5 +103,76 @@ fn a_single_node_frees_its_own_full_disk() {
     fill(&mut client, last, 20 * VALUE_BYTES);
     assert_eq!(client.call(&[b"FLUSHALL"]).expect("it answers"), Value::Simple("OK".into()));
     within(120, || accepts_writes(&mut client)).expect("a flush makes room");
+    let _ = std::fs::remove_dir_all(&dir);
+}
+
+/// Sends a request to a gateway. Returns its status, its headers and its body as one text.
+fn ask_gateway(gateway: &str, port: u16, action: &str, body: &str) -> String {
+    let _ = std::sync::Arc::unwrap_or_clone(pinion_core::host::tls::provider()).install_default();
+    let builder = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(START);
+    let builder = if gateway == "grpc" { builder.http2_prior_knowledge() } else { builder };
+    let (method, path) = action.split_once(' ').unwrap_or(("POST", "/"));
+    let (client, url) = (builder.build().expect("it is valid"), format!("http://127.0.0.1:{port}{path}"));
+    let request = client.request(method.parse().expect("it is a method"), url).header("authorization", "any");
+    let request = match gateway {
+        "s3" => request,
+        "grpc" => request.header("content-type", "application/grpc"),
+        _ => request.header("content-type", "application/x-amz-json-1.0").header("x-amz-target", action),
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("it starts");
+    let exchange = async {
+        let response = request.body(body.to_owned()).send().await?;
+        reqwest::Result::Ok(format!("{} {:?} ", response.status(), response.headers()) + &response.text().await?)
+    };
+    runtime.block_on(exchange).unwrap_or_else(|error| error.to_string())
+}
+
+/// D6
+#[test]
+#[ignore = "needs root: run .ci/run full-disk"]
+fn gateways_leave_the_reserve_to_deletions() {
+    const TABLE: &str = r#"{"TableName":"table","BillingMode":"PAY_PER_REQUEST",
+        "KeySchema":[{"AttributeName":"k","KeyType":"HASH"}],
+        "AttributeDefinitions":[{"AttributeName":"k","AttributeType":"S"}]}"#;
+    let creations = [
+        ("s3", "PUT /bucket", ""),
+        ("dynamodb", "DynamoDB_20120810.CreateTable", TABLE),
+        ("sqs", "AmazonSQS.CreateQueue", r#"{"QueueName":"q"}"#),
+    ];
+    let additions = [
+        ("s3", "PUT /bucket/k", "v"),
+        ("dynamodb", "DynamoDB_20120810.PutItem", r#"{"TableName":"table","Item":{"k":{"S":"k"}}}"#),
+        ("sqs", "AmazonSQS.SendMessage", r#"{"QueueUrl":"http://localhost/000000000000/q","MessageBody":"v"}"#),
+        ("grpc", "POST /RawKV/RawPut", "\0\0\0\0\x06\x0a\x01k\x12\x01v"),
+    ];
+    let deletions = [
+        ("s3", "DELETE /bucket/k", ""),
+        ("dynamodb", "DynamoDB_20120810.DeleteItem", r#"{"TableName":"table","Key":{"k":{"S":"k"}}}"#),
+        ("sqs", "AmazonSQS.PurgeQueue", r#"{"QueueUrl":"http://localhost/000000000000/q"}"#),
+        ("grpc", "POST /RawKV/RawDelete", "\0\0\0\0\x03\x0a\x01k"),
+    ];
+    let (program, dir) = (built::program("pinion").expect("it is built"), oracle::fresh_dir("gateway-reserve"));
+    let disk = SmallDisk::make(&dir, 400 << 20).expect("it needs root and loop devices");
+    let ports = BTreeMap::from(additions.map(|(gateway, ..)| (gateway, free_port().expect("a port"))));
+    let flags = ports.iter().map(|(gateway, port)| format!("--{gateway}-port={port}"));
+    let arguments = flags.chain(["--memory=128MiB".to_owned()]).collect();
+    let server = Server { program, data_dir: disk.path().join("data"), port: free_port().expect("a port"), arguments };
+    let (running, mut client) = start(&server, &dir);
+    let ask = |(gateway, action, body): (&str, &str, &str)| {
+        let text = ask_gateway(gateway, ports[gateway], action, body);
+        if text.starts_with('2') && !text.contains("grpc-message") { Ok(()) } else { Err(text) }
+    };
+    creations.into_iter().chain(additions).for_each(|request| within(30, || ask(request)).expect(request.1));
+
+    let (ballast, space) = (disk.path().join("ballast"), rustix::fs::statvfs(disk.path()).expect("it is mounted"));
+    std::fs::write(&ballast, vec![1; (space.f_bavail * space.f_frsize) as usize - (50 << 20)]).expect("it fits");
+    within(30, || accepts_writes(&mut client).err().ok_or_else(String::new)).expect("the reserve is reached");
+    for request in additions {
+        assert!(ask(request).is_err_and(|text| text.contains("reserved")), "{request:?}");
+    }
+    deletions.into_iter().for_each(|request| ask(request).expect(request.1));
+    std::fs::remove_file(ballast).expect("it exists");
+    additions.into_iter().for_each(|request| within(30, || ask(request)).expect(request.1));
+    drop((running, disk));
     let _ = std::fs::remove_dir_all(&dir);
 }

@@ -101,6 +101,8 @@ impl Blobs {
         .await;
         let roster = lease.and(roster)?;
         let ranking = roster.ranking(id);
+        // One upload may be larger than the disk reserve.
+        let body = body.map(|bytes| self.store.check_room().map_err(E::from).and(bytes));
         let chunker =
             Chunker { body: pin!(body.fuse()), cipher: Cipher::of(&blob)?, rest: Bytes::new(), size: 0 };
         match select(pin!(self.upload(id, &ranking, chunker)), pin!(self.renew(id))).await {

@@ -166,7 +166,7 @@ impl DynamoDb {
                     return_item_collection_metrics,
                     ..Default::default()
                 };
-                writes.push((Write::new(caller, verb, one)?, verb, label.clone()));
+                writes.push((Write::new(&self.store, caller, verb, one)?, verb, label.clone()));
             }
         }
         let names = Vec::from_iter(writes.iter().map(|(write, ..)| write.table.as_str()));

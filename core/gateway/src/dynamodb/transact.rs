@@ -74,7 +74,7 @@ fn add_bytes(total: &mut usize, bytes: usize) -> Result<()> {
 }
 
 impl WriteAction {
-    fn parse(self, caller: &Caller, metrics: Metrics) -> Result<Write> {
+    fn parse(self, store: &crate::store::Store, caller: &Caller, metrics: Metrics) -> Result<Write> {
         let (verb, request) = match self {
             Self::Put(request) => (Verb::Put, request),
             Self::Update(request) => (Verb::Update, request),
@@ -89,7 +89,7 @@ impl WriteAction {
             verb != Verb::Update || request.update_expression.is_some(),
             "An Update needs an UpdateExpression"
         );
-        Write::new(caller, verb, WriteRequest { return_item_collection_metrics: metrics, ..request })
+        Write::new(store, caller, verb, WriteRequest { return_item_collection_metrics: metrics, ..request })
     }
 }
 
@@ -136,7 +136,7 @@ impl DynamoDb {
         let token = request.client_request_token.map(|token| Token::new(caller, &token, &to_json(&actions)));
         let token = token.transpose()?;
         let writes: Vec<Write> =
-            actions.into_iter().map(|action| action.parse(caller, metrics)).collect::<Result<_>>()?;
+            actions.into_iter().map(|action| action.parse(&self.store, caller, metrics)).collect::<Result<_>>()?;
         let work = async |tables: &[Rc<Table>]| {
             let places = distinct_places(tables, &writes, Write::place, DUPLICATES)?;
             let work = async |transaction: &mut Transaction| {

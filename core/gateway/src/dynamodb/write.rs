@@ -95,13 +95,16 @@ impl Change {
 }
 
 impl Write {
-    pub fn new(caller: &Caller, verb: Verb, request: WriteRequest) -> Result<Self> {
+    pub fn new(store: &crate::store::Store, caller: &Caller, verb: Verb, request: WriteRequest) -> Result<Self> {
         let (returned, on_failure) =
             (request.return_values, request.return_values_on_condition_check_failure);
         let right = if verb == Verb::Check { Right::Read } else { Right::Write };
         let table = authorize(caller, right, &request.table_name)?;
         if (returned, on_failure) != (Returned::None, Returned::None) {
             authorize(caller, Right::Read, &table)?;
+        }
+        if matches!(verb, Verb::Put | Verb::Update) {
+            store.check_room()?;
         }
         let is_simple = |returned| matches!(returned, Returned::None | Returned::AllOld);
         require!(verb == Verb::Update || is_simple(returned), "ReturnValues can only be ALL_OLD or NONE");
@@ -210,7 +213,7 @@ impl DynamoDb {
         request: WriteRequest,
     ) -> Result<Reply> {
         let detail = request.return_consumed_capacity;
-        let write = Write::new(caller, verb, request)?;
+        let write = Write::new(&self.store, caller, verb, request)?;
         let (change, capacity) = self.write(&write).await?;
         Ok(Reply {
             attributes: write.attributes(change)?,

@@ -70,6 +70,10 @@ impl Host for Ordered {
         Box::pin(self.route_and_execute(steps))
     }
 
+    fn check_room(&self) -> Result<(), Error> {
+        self.store.check_room()
+    }
+
     fn now_ms(&self) -> u64 {
         self.store.now_ms()
     }

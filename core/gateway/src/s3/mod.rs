@@ -137,6 +137,9 @@ impl S3 {
                 let chain = self.authenticate(&mut request)?;
                 entry.authorize(&request)?;
                 entry.check(&request)?;
+                if entry.operation.adds_data() {
+                    self.store.check_room()?;
+                }
                 self.check_object_acl(&request).await?;
                 let payload = Payload::new(&mut source, &request, entry.operation, chain)?;
                 let reply = self.dispatch(entry.operation, &Rc::new(request), payload).await?;

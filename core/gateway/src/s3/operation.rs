@@ -46,6 +46,12 @@ macro_rules! operations {
     };
 }
 
+impl Operation {
+    pub const fn adds_data(self) -> bool {
+        matches!(self, Self::PutObject | Self::CopyObject | Self::UploadPart | Self::UploadPartCopy)
+    }
+}
+
 /// These headers do not change what an operation does.
 const COMMON: &str = "date content-sha256 user-agent api-version security-token te";
 const BODY: &str = "decoded-content-length trailer sdk-checksum-algorithm checksum-algorithm \

@@ -87,6 +87,7 @@ fn visibility_change(handle: &str, seconds: Option<i64>) -> Result<(Receipt, Act
 impl Call<'_> {
     async fn send(&self, name: &str, entries: &[Submitted]) -> Result<Vec<Result<Value>>> {
         let work = async |open: &Open| {
+            self.sqs.store.check_room()?;
             let checked: Vec<_> =
                 entries.iter().map(|entry| entry.check(&open.settings, &self.request.caller.name)).collect();
             let sent = self.sqs.now();

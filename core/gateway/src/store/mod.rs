@@ -223,6 +223,14 @@ pub trait Host {
     /// Where this node's watches wait.
     fn signals(&self) -> &Signals;
 
+    /// A gateway calls this before it adds data. Deletions may write records too, so the host cannot tell by itself.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] while the free disk space is reserved for deletions.
+    fn check_room(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// The Raft group that owns a key, as far as this node knows.
     fn group_of(&self, _key: &[u8]) -> Option<u64> {
         None

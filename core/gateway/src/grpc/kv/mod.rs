@@ -158,8 +158,13 @@ impl Kv {
     /// # Errors
     /// See [`Error`].
     pub async fn write(&self, key: &[u8], value: Option<&[u8]>) -> Result<u64, Error> {
-        check_sizes(key, value)?;
+        self.check_write(key, value)?;
         self.commit(&[append(key, value), Step::Timestamp]).await
+    }
+
+    fn check_write(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
+        check_sizes(key, value)?;
+        Ok(value.map_or(Ok(()), |_| self.store.check_room())?)
     }
 
     /// The newest version of a key, or the newest at a timestamp.

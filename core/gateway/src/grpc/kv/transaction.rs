@@ -137,7 +137,7 @@ impl Transaction<'_> {
     /// # Errors
     /// See [`Error`].
     pub fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
-        check_sizes(key, value)?;
+        self.kv.check_write(key, value)?;
         self.usage.add(self.kv, key, value)?;
         self.writes.insert(key.to_vec(), value.map(<[u8]>::to_vec));
         Ok(())
