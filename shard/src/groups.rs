@@ -414,13 +414,20 @@ impl Groups {
 
     /// The groups of this core: those that were opened by id, then the others.
     pub fn ids(&self) -> impl Iterator<Item = GroupId> {
-        self.members.iter().map(|member| member.group.id).chain(self.closed.keys().copied()).chain(self.vacancies.ids())
+        self.members
+            .iter()
+            .map(|member| member.group.id)
+            .chain(self.closed.keys().copied())
+            .chain(self.vacancies.ids())
     }
 
     /// How a group stands.
     #[must_use]
     pub fn standing(&self, group: GroupId) -> Option<&Standing> {
-        self.member(group).map(|member| member.group.state.standing()).or_else(|| self.closed.get(&group)).or_else(|| self.vacancies.has(group).then_some(&Standing::Sound))
+        self.member(group)
+            .map(|member| member.group.state.standing())
+            .or_else(|| self.closed.get(&group))
+            .or_else(|| self.vacancies.has(group).then_some(&Standing::Sound))
     }
 
     /// The term in which this node's replica of a group leads it, if it does.

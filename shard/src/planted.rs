@@ -247,8 +247,14 @@ mod tests {
                 "nodes-count-as-equal",
                 &["scheduler::tests::capacity::load_follows_cores_and_bytes_follow_disk_space"],
             ),
-            ("vacancy-never-votes", &["simulation::cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"]),
-            ("vacancy-forgets-log", &["simulation::cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"]),
+            (
+                "vacancy-never-votes",
+                &["simulation::cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"],
+            ),
+            (
+                "vacancy-forgets-log",
+                &["simulation::cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"],
+            ),
             ("ceiling-ignored", &["clock::tests::nothing_is_issued_beyond_the_bound_on_the_time"]),
             ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),
             (

@@ -173,8 +173,8 @@ impl Cluster {
         let changed = peering.refresh(now, &self.routes, owes_replies);
         if self.topology.is_some() && (changed || self.health.is_due(now)) {
             let (own, links) = (self.node, &peering.links);
-            let members = links.members();
-            let others = members.iter().copied().filter(|node| links.place_of(NodeId(*node)).is_some());
+            let (members, place_of) = (links.members(), links.place_finder());
+            let others = members.iter().copied().filter(|node| place_of(NodeId(*node)).is_some());
             let reached: Vec<u64> = others.chain([own.0]).collect();
             let view = View {
                 now,

@@ -14,7 +14,12 @@ pub(crate) struct Outsiders {
 
 impl Outsiders {
     /// The `members` that need a notice. A new term or configuration concerns all of them again.
-    pub fn uninformed(&mut self, term: Term, configuration: &Configuration, members: &[ReplicaId]) -> &[ReplicaId] {
+    pub fn uninformed(
+        &mut self,
+        term: Term,
+        configuration: &Configuration,
+        members: &[ReplicaId],
+    ) -> &[ReplicaId] {
         if self.news != (term, configuration.index) {
             let uninformed = members.iter().copied().filter(|member| !configuration.has(*member)).collect();
             *self = Self { news: (term, configuration.index), uninformed };
@@ -24,7 +29,8 @@ impl Outsiders {
 
     /// Whether all have acknowledged this term and configuration, except those that are unreachable.
     pub fn are_informed(&self, term: Term, configuration: LogIndex, unreachable: &[NodeId]) -> bool {
-        self.news == (term, configuration) && self.uninformed.iter().all(|it| unreachable.contains(&it.node()))
+        self.news == (term, configuration)
+            && self.uninformed.iter().all(|it| unreachable.contains(&it.node()))
     }
 
     pub fn retain(&mut self, needs_notice: impl Fn(&ReplicaId) -> bool) {

@@ -142,7 +142,9 @@ impl Groups {
     pub fn leaderless(&self) -> Option<(GroupId, usize)> {
         let first = self.unready().next().filter(|_| self.env.peers.has_company())?;
         let count = self.unready().try_fold(0, |count, id| {
-            let Some(Member { group, .. }) = self.member(id) else { return (!self.vacancies.has_task(id)).then_some(count + 1) };
+            let Some(Member { group, .. }) = self.member(id) else {
+                return (!self.vacancies.has_task(id)).then_some(count + 1);
+            };
             // Every member has a replica of the system groups; of a data group it may have none.
             let joins = group.id < FIRST_DATA_GROUP && !group.has_joined();
             (!group.node.follows() && !joins).then_some(count + 1)

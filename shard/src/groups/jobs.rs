@@ -218,7 +218,8 @@ impl Jobs {
             return false;
         }
         let (Some(members), mut goal) = (env.members_of(now), now.goal()) else { return false };
-        let is_current = !env.leader_lags(group) && now.members.time_shift_ms == env.peers.members.time_shift_ms;
+        let is_current =
+            !env.leader_lags(group) && now.members.time_shift_ms == env.peers.members.time_shift_ms;
         if !is_current || !now.outgoing.is_empty() || !group.node.takes_changes() {
             return false;
         }

@@ -65,8 +65,10 @@ fn ids_of(homes: &[Home]) -> Vec<GroupId> {
 impl Lifecycle {
     /// The group that is being created or retired, and the last error.
     pub fn describe(&self) -> impl Iterator<Item = String> {
-        let running =
-            self.running.as_ref().map(|it| format!("group {} is being created or retired", it.homes[0].group));
+        let running = self
+            .running
+            .as_ref()
+            .map(|it| format!("group {} is being created or retired", it.homes[0].group));
         running.into_iter().chain(self.told.values().cloned())
     }
 }
@@ -75,7 +77,8 @@ impl Groups {
     /// Returns when to look again, in milliseconds.
     pub(super) fn run_lifecycle(&mut self, out: &mut dyn Replies) -> Option<u64> {
         if let Some(running) = self.lifecycle.running.take() {
-            let (group, verb) = (running.homes[0].group, if running.is_creating { "created" } else { "retired" });
+            let (group, verb) =
+                (running.homes[0].group, if running.is_creating { "created" } else { "retired" });
             if let Err(why) = self.go_on_with(running) {
                 self.lifecycle.postponed.insert(group, self.env.now.mono.plus_millis(PAUSE_MS));
                 let line =
@@ -103,8 +106,8 @@ impl Groups {
             return self.lifecycle.is_wanted.then_some(PAUSE_MS / 10);
         };
         let group = GroupId(homes[0].group);
-        let is_stoppable =
-            self.member(group).is_none_or(|member| member.group.log.flights == 0) && !self.vacancies.has_task(group);
+        let is_stoppable = self.member(group).is_none_or(|member| member.group.log.flights == 0)
+            && !self.vacancies.has_task(group);
         if is_stoppable && self.env.post_on_board(true, |posted| posted.is_editing = true) {
             self.take_out(group, out);
             let layout = Arc::new(self.env.layout.with_homes(&ids_of(&homes), &homes, catalog.version));
@@ -132,9 +135,12 @@ impl Groups {
             let is_used = !record.slots.is_empty() || catalog.job_of(id).is_some();
             counts[usize::from(layout.core_of(GroupId(id)).0)] += usize::from(is_used);
         }
-        let (&first, record) = missing.next().filter(|(id, _)| self.core_for(**id, catalog, &mut counts) == *core)?;
+        let (&first, record) =
+            missing.next().filter(|(id, _)| self.core_for(**id, catalog, &mut counts) == *core)?;
         let further = missing
-            .filter(|(_, it)| it.founding.as_ref().is_some_and(|voters| !voters.nodes.contains(&layout.node.0)))
+            .filter(|(_, it)| {
+                it.founding.as_ref().is_some_and(|voters| !voters.nodes.contains(&layout.node.0))
+            })
             .filter(|(id, _)| self.core_for(**id, catalog, &mut counts) == *core);
         let all = [(&first, record)].into_iter().chain(further).take(BATCH_GROUPS);
         Some((all.map(|(id, record)| home(*id, record.founding.clone())).collect(), true))
@@ -151,7 +157,9 @@ impl Groups {
                 Some(CoreId(core))
             }
             Some(Request::MoveToCore { .. }) => source,
-            _ => (0..layout.cores).map(CoreId).min_by_key(|core| (counts[usize::from(core.0)], Some(*core) == source)),
+            _ => (0..layout.cores)
+                .map(CoreId)
+                .min_by_key(|core| (counts[usize::from(core.0)], Some(*core) == source)),
         };
         let core = core.unwrap_or_default();
         counts[usize::from(core.0)] += 1;
@@ -191,7 +199,8 @@ impl Groups {
                         self.vacancies.insert(group, Remains::default());
                     }
                     // A failed creation is followed by a retirement, and then by another attempt.
-                    if running.is_creating || self.catalog().is_some_and(|catalog| catalog.is_retired(group)) {
+                    if running.is_creating || self.catalog().is_some_and(|catalog| catalog.is_retired(group))
+                    {
                         self.lifecycle.told.remove(&group.0);
                     }
                 }
@@ -211,7 +220,8 @@ impl Groups {
         let group = GroupId(homes[0].group);
         let has_replica = is_creating && layout.first_configuration(group).has(layout.replica());
         let opened = has_replica.then(|| self.open_empty(group, layout.clone(), Remains::default(), None));
-        let (stored, disk, engine) = (self.store(layout.clone()), self.env.disk.clone(), self.env.engine.clone());
+        let (stored, disk, engine) =
+            (self.store(layout.clone()), self.env.disk.clone(), self.env.engine.clone());
         let task = self.env.spawner.spawn_join(Class::Raft, async move {
             let mut member = None;
             if let Some(opened) = opened {

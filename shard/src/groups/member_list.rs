@@ -22,7 +22,8 @@ impl Env {
     pub fn lags(&self, configuration: &Configuration) -> bool {
         let (has, wanted) = (&configuration.members, &*self.peers.members);
         let is_unaffected = || {
-            let mut placed = configuration.placement.iter().flat_map(|it| it.voters.iter().chain(&it.learners));
+            let mut placed =
+                configuration.placement.iter().flat_map(|it| it.voters.iter().chain(&it.learners));
             configuration.omits_members()
                 && wanted.is_large()
                 && (has.level, has.time_shift_ms, &has.readers)
@@ -100,7 +101,7 @@ impl Groups {
                 continue;
             }
             group.outsiders.retain(|member| wanted.replicas.binary_search(member).is_ok());
-            new.iter().for_each(|member| group.inform_again(*member));
+            new.iter().for_each(|member| _ = group.inform_again(*member));
             let now = &group.configuration;
             let owes_replica = || {
                 let before = Configuration { members: Members::clone(earlier), ..now.clone() };

@@ -67,7 +67,8 @@ impl Groups {
     /// Groups whose voters are not yet the members, as far as this node knows either.
     #[must_use]
     pub fn groups_changing(&self) -> usize {
-        self.members.iter().filter(|member| self.env.is_changing(&member.group)).count() + self.vacancies.count_changing(&self.env)
+        self.members.iter().filter(|member| self.env.is_changing(&member.group)).count()
+            + self.vacancies.count_changing(&self.env)
     }
 
     /// Begins to take a node into the cluster, in the place of another one if `replaces` says so. For the core that has the catalog, on the
@@ -194,7 +195,8 @@ impl Groups {
         }
         let at = self.position_of(id).ok_or(Refusal::Later)?;
         let (group, now) = (&self.members[at].group, &self.members[at].group.configuration);
-        let is_current = now.outgoing.is_empty() && !self.env.leader_lags(group) && self.env.members_of(now).is_some();
+        let is_current =
+            now.outgoing.is_empty() && !self.env.leader_lags(group) && self.env.members_of(now).is_some();
         if !group.leads_ready()
             || !group.node.takes_changes()
             || !is_current
@@ -214,7 +216,8 @@ impl Groups {
             self.wake(at);
             return Err(Refusal::Later);
         }
-        let placement = order.apply(&self.env.with_members(group), |replica| group.is_well(replica, self.env.now.mono))?;
+        let placement = order
+            .apply(&self.env.with_members(group), |replica| group.is_well(replica, self.env.now.mono))?;
         let next = Configuration { placement: Some(placement), ..now.clone() };
         if self.env.propose_configuration(&mut self.members[at].group, &next) {
             Ok(())

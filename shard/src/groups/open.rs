@@ -288,8 +288,17 @@ impl Groups {
         let shares = Shares::new(&self.member_ids, &engine, &options);
         async move {
             let (disk, layout, spawner, engine, late) = (&disk, &layout, &spawner, &engine, &late);
-            let opening =
-                Opening { disk, layout, spawner, engine, late, seal: usize::MAX, shares, is_start: false, seed };
+            let opening = Opening {
+                disk,
+                layout,
+                spawner,
+                engine,
+                late,
+                seal: usize::MAX,
+                shares,
+                is_start: false,
+                seed,
+            };
             let (tree, mut boundary) =
                 engine.open_tree(TreeId(id.0)).await.map_err(|error| OpenError::Rows { group: id, error })?;
             if boundary.index < remains.last.index {
@@ -309,7 +318,8 @@ async fn find_vacancies(engine: &Engine, layout: &Layout, log: &Recovered) -> Re
     }
     let first = vacancies.ids().next();
     if let Some(group) = first {
-        let trees = engine.list_trees().await.map_err(|error| OpenError::Rows { group, error: error.into() })?;
+        let trees =
+            engine.list_trees().await.map_err(|error| OpenError::Rows { group, error: error.into() })?;
         trees.into_iter().for_each(|tree| drop(vacancies.remove(GroupId(tree.0))));
     }
     Ok(vacancies)

@@ -21,7 +21,9 @@ use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaI
 pub(super) fn is_seek_due(unheard_ticks: usize, env: &Env) -> bool {
     let round = unheard_ticks / SEEK_TICKS;
     unheard_ticks.is_multiple_of(SEEK_TICKS)
-        && (!env.peers.members.is_large() || round.is_power_of_two() || round.is_multiple_of(SEEK_BACKOFF_MAX))
+        && (!env.peers.members.is_large()
+            || round.is_power_of_two()
+            || round.is_multiple_of(SEEK_BACKOFF_MAX))
 }
 
 /// Asks these members whether they lead a group.
@@ -52,15 +54,23 @@ impl Groups {
             is_lasting: group.configuration.is_of_large_cluster() && group.holds_lease(self.env.now.mono),
         };
         let encoded = Said::Notice(notice).to(self.env.layout.node);
-        self.env.peers.outgoing.extend(uninformed.iter().map(|to| Outgoing { to: to.node(), ..encoded.clone() }));
+        self.env
+            .peers
+            .outgoing
+            .extend(uninformed.iter().map(|to| Outgoing { to: to.node(), ..encoded.clone() }));
     }
 
     /// Repeats the lasting notices for a member that can be reached again.
     pub(super) fn inform_returned(&mut self, node: NodeId) {
-        let Some(&member) = self.env.peers.members.replicas.iter().find(|it| it.node() == node) else { return };
+        let Some(&member) = self.env.peers.members.replicas.iter().find(|it| it.node() == node) else {
+            return;
+        };
         for at in (0..self.members.len()).filter(|_| !planted::is("returned-member-uninformed")) {
             let group = &mut self.members[at].group;
-            if group.configuration.is_of_large_cluster() && group.id >= FIRST_DATA_GROUP && group.inform_again(member) {
+            if group.configuration.is_of_large_cluster()
+                && group.id >= FIRST_DATA_GROUP
+                && group.inform_again(member)
+            {
                 self.wake(at);
             }
         }
@@ -90,7 +100,9 @@ impl Groups {
             return self.env.peers.register.publish(&notice.configuration.members);
         }
         let (own, leader) = (self.env.layout.replica(), notice.from.node());
-        if notice.configuration.has(own) || self.env.audience(&notice.configuration).binary_search(&own).is_err() {
+        if notice.configuration.has(own)
+            || self.env.audience(&notice.configuration).binary_search(&own).is_err()
+        {
             return;
         }
         let Notice { group, term, is_lasting, .. } = notice;

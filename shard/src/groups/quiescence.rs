@@ -81,7 +81,11 @@ pub(super) struct Activity {
 /// The members that must agree before the group of a `leader` sleeps.
 fn asked_to_rest(configuration: &Configuration, leader: ReplicaId) -> impl Iterator<Item = ReplicaId> {
     let Configuration { members, voters, learners, .. } = configuration;
-    let lists = if configuration.is_of_large_cluster() { [voters, learners] } else { [&members.replicas, &members.readers] };
+    let lists = if configuration.is_of_large_cluster() {
+        [voters, learners]
+    } else {
+        [&members.replicas, &members.readers]
+    };
     lists.into_iter().flatten().copied().filter(move |member| *member != leader)
 }
 
@@ -127,10 +131,7 @@ impl Quiescence {
     /// The leader has asked this replica to sleep. It agrees if it is like the leader.
     pub fn hear_request(&mut self, group: &mut Group, env: &mut Env, sleep: &mut Sleep, rest: &Rest) {
         let is_alike = match &group.outside {
-            Some(notice) => {
-                notice.matches(rest)
-                    && group.may_hollow_out().is_none()
-            }
+            Some(notice) => notice.matches(rest) && group.may_hollow_out().is_none(),
             None => group.state.is_copy() && group.node.is_like(rest.from, rest.term, rest.last),
         };
         if !is_alike || group.state.is_stopped() {

@@ -14,7 +14,12 @@ impl Groups {
     #[inline]
     pub(super) fn oversee_ranges(&mut self, out: &mut dyn Replies) {
         if self.env.view.next_look.is_some() {
-            let looks = [self.oversee_vacant_trees(out), self.run_lifecycle(out), self.sweep_checkpoints(), self.drive_jobs(out)];
+            let looks = [
+                self.oversee_vacant_trees(out),
+                self.run_lifecycle(out),
+                self.sweep_checkpoints(),
+                self.drive_jobs(out),
+            ];
             self.env.view.next_look =
                 looks.into_iter().flatten().min().map(|ms| self.env.now.mono.plus_millis(ms));
         }

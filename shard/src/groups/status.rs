@@ -179,7 +179,13 @@ impl Groups {
                 states.into_iter().filter_map(|(holds, state)| holds.then_some(state)).collect();
             format!("{}: {:?}{states}, {:?}", group.id, group.state, group.node)
         };
-        self.members.iter().map(member).chain(self.vacancies.describe()).chain(self.lifecycle.describe()).collect::<Vec<_>>().join(", ")
+        self.members
+            .iter()
+            .map(member)
+            .chain(self.vacancies.describe())
+            .chain(self.lifecycle.describe())
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// What clients asked of the ranges of this core, by group.

@@ -94,7 +94,8 @@ impl Vacancies {
         let is_newer = |known: &Notice| {
             known.term > notice.term || known.configuration.index > notice.configuration.index
         };
-        let Some(vacancy) = self.all.get_mut(&id).filter(|it| !it.valid_notice().is_some_and(is_newer)) else {
+        let Some(vacancy) = self.all.get_mut(&id).filter(|it| !it.valid_notice().is_some_and(is_newer))
+        else {
             return false;
         };
         if notice.is_lasting {

@@ -219,13 +219,17 @@ pub fn agree<'a>(mut cores: impl Iterator<Item = &'a crate::Groups>) -> bool {
     let mut is_alike = |group: &crate::group::Group| {
         let (known, state) =
             (group.known_configuration(), (group.machine.applied().index, group.machine.apply.digest()));
-        !known.has(group.node.replica()) || (state.1.is_some() && *states.entry(group.id).or_insert(state) == state)
+        !known.has(group.node.replica())
+            || (state.1.is_some() && *states.entry(group.id).or_insert(state) == state)
     };
     let mut is_agreed = |group: GroupId, index: u64| *configurations.entry(group).or_insert(index) == index;
     cores.all(|core| {
         core.all().count() + core.vacant().count() == core.ids().count()
             && core.vacant().all(|it| is_agreed(GroupId(it.group), it.configuration))
-            && core.all().filter(|it| it.id >= crate::FIRST_DATA_GROUP).all(|it| is_agreed(it.id, it.known_configuration().index.0))
+            && core
+                .all()
+                .filter(|it| it.id >= crate::FIRST_DATA_GROUP)
+                .all(|it| is_agreed(it.id, it.known_configuration().index.0))
             && core.all().filter(|group| group.id >= crate::FIRST_DATA_GROUP).all(&mut is_alike)
     })
 }

@@ -94,7 +94,8 @@ fn measure(nodes: usize) {
 fn main() -> Result<(), &'static str> {
     let size = |text: String| text.parse().ok().filter(|nodes| (9..=500).contains(nodes));
     let sizes: Option<Vec<usize>> = std::env::args().skip(1).map(size).collect();
-    let sizes = sizes.filter(|sizes| !sizes.is_empty()).ok_or("name cluster sizes from 9 to 500, such as 25 200")?;
+    let sizes =
+        sizes.filter(|sizes| !sizes.is_empty()).ok_or("name cluster sizes from 9 to 500, such as 25 200")?;
     sizes.into_iter().for_each(measure);
     Ok(())
 }

@@ -122,7 +122,9 @@ fn ask_gateway(gateway: &str, port: u16, action: &str, body: &str) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("it starts");
     let exchange = async {
         let response = request.body(body.to_owned()).send().await?;
-        reqwest::Result::Ok(format!("{} {:?} ", response.status(), response.headers()) + &response.text().await?)
+        reqwest::Result::Ok(
+            format!("{} {:?} ", response.status(), response.headers()) + &response.text().await?,
+        )
     };
     runtime.block_on(exchange).unwrap_or_else(|error| error.to_string())
 }
@@ -142,7 +144,11 @@ fn gateways_leave_the_reserve_to_deletions() {
     let additions = [
         ("s3", "PUT /bucket/k", "v"),
         ("dynamodb", "DynamoDB_20120810.PutItem", r#"{"TableName":"table","Item":{"k":{"S":"k"}}}"#),
-        ("sqs", "AmazonSQS.SendMessage", r#"{"QueueUrl":"http://localhost/000000000000/q","MessageBody":"v"}"#),
+        (
+            "sqs",
+            "AmazonSQS.SendMessage",
+            r#"{"QueueUrl":"http://localhost/000000000000/q","MessageBody":"v"}"#,
+        ),
         ("grpc", "POST /RawKV/RawPut", "\0\0\0\0\x06\x0a\x01k\x12\x01v"),
     ];
     let deletions = [
@@ -151,12 +157,14 @@ fn gateways_leave_the_reserve_to_deletions() {
         ("sqs", "AmazonSQS.PurgeQueue", r#"{"QueueUrl":"http://localhost/000000000000/q"}"#),
         ("grpc", "POST /RawKV/RawDelete", "\0\0\0\0\x03\x0a\x01k"),
     ];
-    let (program, dir) = (built::program("pinion").expect("it is built"), oracle::fresh_dir("gateway-reserve"));
+    let (program, dir) =
+        (built::program("pinion").expect("it is built"), oracle::fresh_dir("gateway-reserve"));
     let disk = SmallDisk::make(&dir, 400 << 20).expect("it needs root and loop devices");
     let ports = BTreeMap::from(additions.map(|(gateway, ..)| (gateway, free_port().expect("a port"))));
     let flags = ports.iter().map(|(gateway, port)| format!("--{gateway}-port={port}"));
     let arguments = flags.chain(["--memory=128MiB".to_owned()]).collect();
-    let server = Server { program, data_dir: disk.path().join("data"), port: free_port().expect("a port"), arguments };
+    let server =
+        Server { program, data_dir: disk.path().join("data"), port: free_port().expect("a port"), arguments };
     let (running, mut client) = start(&server, &dir);
     let ask = |(gateway, action, body): (&str, &str, &str)| {
         let text = ask_gateway(gateway, ports[gateway], action, body);
@@ -164,8 +172,10 @@ fn gateways_leave_the_reserve_to_deletions() {
     };
     creations.into_iter().chain(additions).for_each(|request| within(30, || ask(request)).expect(request.1));
 
-    let (ballast, space) = (disk.path().join("ballast"), rustix::fs::statvfs(disk.path()).expect("it is mounted"));
-    std::fs::write(&ballast, vec![1; (space.f_bavail * space.f_frsize) as usize - (50 << 20)]).expect("it fits");
+    let (ballast, space) =
+        (disk.path().join("ballast"), rustix::fs::statvfs(disk.path()).expect("it is mounted"));
+    std::fs::write(&ballast, vec![1; (space.f_bavail * space.f_frsize) as usize - (50 << 20)])
+        .expect("it fits");
     within(30, || accepts_writes(&mut client).err().ok_or_else(String::new)).expect("the reserve is reached");
     for request in additions {
         assert!(ask(request).is_err_and(|text| text.contains("reserved")), "{request:?}");

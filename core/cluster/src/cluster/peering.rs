@@ -79,8 +79,8 @@ impl Peering {
             links.depose(place, now);
         }
         led.clear();
-        let away = |led: &Led| led.by.and_then(|node| links.place_of(node));
-        led.extend(all.into_iter().map(|led| Place { led, away: away(&led) }));
+        let place_of = links.place_finder();
+        led.extend(all.into_iter().map(|led| Place { led, away: led.by.and_then(&place_of) }));
         true
     }
 

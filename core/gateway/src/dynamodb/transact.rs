@@ -135,8 +135,10 @@ impl DynamoDb {
         check_count(actions.len())?;
         let token = request.client_request_token.map(|token| Token::new(caller, &token, &to_json(&actions)));
         let token = token.transpose()?;
-        let writes: Vec<Write> =
-            actions.into_iter().map(|action| action.parse(&self.store, caller, metrics)).collect::<Result<_>>()?;
+        let writes: Vec<Write> = actions
+            .into_iter()
+            .map(|action| action.parse(&self.store, caller, metrics))
+            .collect::<Result<_>>()?;
         let work = async |tables: &[Rc<Table>]| {
             let places = distinct_places(tables, &writes, Write::place, DUPLICATES)?;
             let work = async |transaction: &mut Transaction| {

@@ -95,7 +95,12 @@ impl Change {
 }
 
 impl Write {
-    pub fn new(store: &crate::store::Store, caller: &Caller, verb: Verb, request: WriteRequest) -> Result<Self> {
+    pub fn new(
+        store: &crate::store::Store,
+        caller: &Caller,
+        verb: Verb,
+        request: WriteRequest,
+    ) -> Result<Self> {
         let (returned, on_failure) =
             (request.return_values, request.return_values_on_condition_check_failure);
         let right = if verb == Verb::Check { Right::Read } else { Right::Write };

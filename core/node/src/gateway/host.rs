@@ -108,12 +108,13 @@ impl Host for CoreHost {
         })
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the host of a gateway")]
     fn check_room(&self) -> Result<(), Error> {
-        const WHY: &str = "the disk is nearly full, and the rest is reserved for deletions. Delete data, or add disk space";
+        const WHY: &str =
+            "the disk is nearly full, and the rest is reserved for deletions. Delete data, or add disk space";
         if self.register.is_short_of_space() { Err(Error::Unavailable(WHY.to_owned())) } else { Ok(()) }
     }
 
+    #[expect(clippy::disallowed_methods, reason = "this is the host of a gateway")]
     fn now_ms(&self) -> u64 {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)
     }

@@ -22,7 +22,10 @@ fn any_node_adds_up_the_load_of_all_cores_and_counts_the_missing_nodes() {
     cluster.run_until(3_000, |_| false);
     let reply = load_of_all(&mut cluster);
     for key in keys {
-        assert!(reply.contains(&format!("$1 {key} :1 :{} :0 :1 ", Slot::of(key.as_bytes()).0)), "{key}: {reply}");
+        assert!(
+            reply.contains(&format!("$1 {key} :1 :{} :0 :1 ", Slot::of(key.as_bytes()).0)),
+            "{key}: {reply}"
+        );
     }
     assert!(reply.starts_with("*4 ") && reply.ends_with(" :1 :0 "), "{reply}");
     cluster.cut(1, 0, MILLIS);

@@ -300,7 +300,10 @@ fn a_change_of_members_concerns_only_the_groups_of_that_node() {
     };
     change(10, |cluster| _ = cluster.join());
     let replaced = change(10, |cluster| cluster.replace(10));
-    assert!(replaced.iter().all(|(before, after)| before.1 == after.1), "the replacement takes over: {replaced:?}");
+    assert!(
+        replaced.iter().all(|(before, after)| before.1 == after.1),
+        "the replacement takes over: {replaced:?}"
+    );
     change(3, |cluster| cluster.dismiss(3));
     increment_all(&mut cluster, 10, 2);
 }

@@ -26,7 +26,8 @@ fn assert_trees_follow_replicas(cluster: &mut Cluster) {
     for node in 0..cluster.count() {
         for status in data_groups(cluster, node) {
             let prefix = format!("tree-{:08}/", status.group);
-            let has_tree = disk(cluster, node).image().paths().iter().any(|(path, _)| path.starts_with(&prefix));
+            let has_tree =
+                disk(cluster, node).image().paths().iter().any(|(path, _)| path.starts_with(&prefix));
             let has_machine = groups(cluster, node).machine(GroupId(status.group)).is_some();
             assert_eq!((has_tree, has_machine), (status.votes, status.votes), "node {node}: {status:?}");
             assert!(status.leader.is_some());
@@ -60,7 +61,7 @@ fn has_replica(cluster: &mut Cluster, node: usize) -> bool {
 fn trees_follow_splits_joins_and_merges() {
     let mut scene = Scene::of(grown(520, 4, 1, 1), Default::default());
     increment_all(&mut scene.cluster, 0, 1);
-    (1..4).for_each(|quarters| _ = scene.run(&split(quarters * QUARTER)));
+    (1..4).for_each(|quarters| scene.run(&split(quarters * QUARTER)));
     let joiner = scene.cluster.join().expect("there is room");
     assert_trees_follow_replicas(&mut scene.cluster);
     assert_eq!(data_groups(&mut scene.cluster, joiner).len(), 4);

@@ -59,7 +59,9 @@ impl Results {
             match result {
                 Item::Counted { query, count } => self.add(query, count),
                 Item::Named { query, name } => self.add_name(query, name),
-                Item::Loaded { query, map } => self.maps.get_mut(&query).into_iter().for_each(|own| own.add_encoded(map)),
+                Item::Loaded { query, map } => {
+                    self.maps.get_mut(&query).into_iter().for_each(|own| own.add_encoded(map))
+                }
                 _ => {}
             }
         }

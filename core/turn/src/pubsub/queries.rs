@@ -239,7 +239,12 @@ impl Context<'_> {
                     place
                 }
                 Waiter::Load(_, place, query, nodes) => {
-                    let user = self.connections.router.conns.get(conn).map(|it| &**it.session.client.identity.user());
+                    let user = self
+                        .connections
+                        .router
+                        .conns
+                        .get(conn)
+                        .map(|it| &**it.session.client.identity.user());
                     let missing = nodes.saturating_sub(results.count(query));
                     encode_heat_map(&results.maps[&query], Some(missing), user, &mut encoder);
                     place

@@ -59,7 +59,9 @@ impl<'l> Replica<'l> {
     fn is_log_damaged(&self) -> bool {
         // Copied tables may be ahead of the log, but never behind its start.
         let is_outdated = |log: &RecoveredGroup| self.state.copied && log.first <= self.boundary.index.next();
-        !self.log.is_some_and(|log| log.lost.is_none() && (self.is_continued || is_outdated(log) || is_vacated(log)))
+        !self.log.is_some_and(|log| {
+            log.lost.is_none() && (self.is_continued || is_outdated(log) || is_vacated(log))
+        })
     }
 
     /// Whether the tables are in use and the log continues them without a loss.

@@ -19,10 +19,17 @@ pub(in crate::groups) struct CheckpointRemoval {
 }
 
 impl CheckpointRemoval {
-    fn is_needed(Checkpoint { job, target, .. }: Checkpoint, replica: Option<&Group>, is_vacant: bool, env: &Env) -> bool {
+    fn is_needed(
+        Checkpoint { job, target, .. }: Checkpoint,
+        replica: Option<&Group>,
+        is_vacant: bool,
+        env: &Env,
+    ) -> bool {
         let Some(catalog) = env.current_catalog() else { return true };
         let has_ended = job < catalog.next_job && catalog.jobs.get(&job).is_none_or(|job| !job.is_running());
-        let Some(group) = replica else { return !(catalog.is_retired(GroupId(target)) || has_ended && is_vacant) };
+        let Some(group) = replica else {
+            return !(catalog.is_retired(GroupId(target)) || has_ended && is_vacant);
+        };
         let apply = &group.machine.apply;
         let flushed = State::decode(&apply.tree().flushed().state).map_or(0, |state| state.tenure.decision.0);
         let is_decided = match apply.state().tenure.decision {
@@ -53,9 +60,9 @@ impl CheckpointRemoval {
         let mut own = env.view.posted.checkpoints.iter().copied().filter(is_own).peekable();
         own.peek()?;
         if self.next_sweep <= env.now.mono {
-            if let Some(checkpoint) =
-                own.find(|it| !Self::is_needed(*it, replica_of(GroupId(it.target)), is_vacant(GroupId(it.target)), env))
-            {
+            if let Some(checkpoint) = own.find(|it| {
+                !Self::is_needed(*it, replica_of(GroupId(it.target)), is_vacant(GroupId(it.target)), env)
+            }) {
                 let disk = env.disk.clone();
                 let removed = async move { remove_all(&disk, &checkpoint.dir()).await.is_ok() };
                 self.removing = Some((checkpoint, env.spawner.spawn_join(Class::Background, removed)));

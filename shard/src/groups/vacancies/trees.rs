@@ -145,7 +145,8 @@ impl Groups {
         self.take_out(id, out);
         self.env.wal.append_first(id, last.index.next(), last.term);
         let after = self.env.wal.append_hard_state(id, HardState { term, vote: VACATED, commit: last.index });
-        self.vacancies.insert(id, if planted::is("vacancy-forgets-log") { Remains::default() } else { remains });
+        self.vacancies
+            .insert(id, if planted::is("vacancy-forgets-log") { Remains::default() } else { remains });
         self.vacancies.take_notice(*notice);
         if let Sleep::Following(pulse) = sleep {
             self.vacancies.sleep(id, pulse);
@@ -167,7 +168,11 @@ impl Groups {
                 self.vacancies.trees.work.insert(id, work);
             }
         }
-        (!self.vacancies.trees.work.is_empty()).then_some(if ids.is_empty() { PAUSE_MS / 10 } else { POLL_MS })
+        (!self.vacancies.trees.work.is_empty()).then_some(if ids.is_empty() {
+            PAUSE_MS / 10
+        } else {
+            POLL_MS
+        })
     }
 
     /// Returns the work unless it is done.
@@ -206,8 +211,12 @@ impl Groups {
                 format!("cannot {verb} the empty tree of group {id} yet, and this node keeps trying: {why}")
             };
             match opened {
-                Some(opened) => opened.await.map(|it| Some(Box::new(it))).map_err(|why| failed("create", &why)),
-                None => delete_tree(&disk, &engine, id).await.map(|()| None).map_err(|why| failed("delete", &why)),
+                Some(opened) => {
+                    opened.await.map(|it| Some(Box::new(it))).map_err(|why| failed("create", &why))
+                }
+                None => {
+                    delete_tree(&disk, &engine, id).await.map(|()| None).map_err(|why| failed("delete", &why))
+                }
             }
         })
     }

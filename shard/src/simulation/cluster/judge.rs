@@ -182,7 +182,8 @@ fn check_leader(nodes: &(impl Nodes + ?Sized), at: usize, group: &Group, now: Mo
             // A leader that lacks the entry which removed the replica has been deposed.
             let is_needed = |core: &Groups| {
                 group.configuration.voters.contains(&core.layout().replica())
-                    && vacant_log_end(core, group.id).is_some_and(|last| (LogIndex(1)..=group.configuration.index).contains(&last))
+                    && vacant_log_end(core, group.id)
+                        .is_some_and(|last| (LogIndex(1)..=group.configuration.index).contains(&last))
             };
             if nodes.cores(there).any(is_needed) {
                 return Err(format!("node {there} votes and has no replica"));
@@ -244,7 +245,11 @@ impl Judge {
     pub fn started(&mut self, nodes: &(impl Nodes + ?Sized), at: usize) -> Result<(), String> {
         self.views.retain(|(node, _), _| *node != at);
         for (core, group) in nodes.cores(at).flat_map(|core| core.ids().map(move |group| (core, group))) {
-            let last = core.replica(group).map(|it| it.last().index).or_else(|| vacant_log_end(core, group)).unwrap_or_default();
+            let last = core
+                .replica(group)
+                .map(|it| it.last().index)
+                .or_else(|| vacant_log_end(core, group))
+                .unwrap_or_default();
             for (_, Group { node: leader, .. }) in
                 (0..nodes.count()).filter_map(|there| group_of(nodes, there, group))
             {

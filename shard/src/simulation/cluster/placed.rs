@@ -4,9 +4,9 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::*;
 use crate::consensus::peer::{Frame, Said};
+use crate::group::Group;
 use crate::members::Level;
 use crate::{FIRST_DATA_GROUP, Term};
-use crate::group::Group;
 
 const SIZE: Size = Size { nodes: 4, places: 4, groups: 1, spreads: true };
 
@@ -35,7 +35,9 @@ fn cores(cluster: &Cluster) -> impl Iterator<Item = &crate::Groups> {
 
 /// Waits until the group sleeps on all nodes: then one has no rows, and knows who leads.
 fn fall_asleep(cluster: &mut Cluster) -> Result<(), String> {
-    run_until(cluster, "asleep", |cluster| cores(cluster).map(crate::Groups::groups_asleep).sum::<usize>() == SIZE.nodes)?;
+    run_until(cluster, "asleep", |cluster| {
+        cores(cluster).map(crate::Groups::groups_asleep).sum::<usize>() == SIZE.nodes
+    })?;
     let leader = groups(cluster).find(|group| group.node.is_leader()).map(|it| it.node.replica().node().0);
     let statuses = cores(cluster).flat_map(|core| core.statuses(FIRST_DATA_GROUP..GroupId(u32::MAX)));
     let outside: Vec<_> = statuses.filter(|it| !it.votes).map(|it| (it.bytes, it.leader)).collect();
@@ -92,7 +94,9 @@ fn a_vacancy_votes_by_the_term_and_the_log_that_it_had() -> Result<(), String> {
         message.set_msg_type(MessageType::MsgRequestVote);
         let message = Message { from: from.0, to: to.0, term, index, log_term, ..message };
         let (common, condition) = Default::default();
-        node.receive(&Frame(Said::Raft { group: FIRST_DATA_GROUP, message, round: 0, common, condition }).to_bytes());
+        node.receive(
+            &Frame(Said::Raft { group: FIRST_DATA_GROUP, message, round: 0, common, condition }).to_bytes(),
+        );
         (0..150).for_each(|_| node.turn_at(node.now().mono.plus_millis(1)));
         node.replica(FIRST_DATA_GROUP).is_some_and(|replica| replica.stored_hard_state().vote == from.0)
     };

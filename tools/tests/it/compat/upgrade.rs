@@ -133,7 +133,8 @@ fn write_collections(site: &Site, node: usize, step: usize) {
 fn add_user(site: &mut Site) {
     for (server, ..) in &mut site.servers {
         let file = server.data_dir.with_extension("acl");
-        let users = "user default on nopass ~* &* +@all\nuser reader on >secret ~step:* &news +get +subscribe\n";
+        let users =
+            "user default on nopass ~* &* +@all\nuser reader on >secret ~step:* &news +get +subscribe\n";
         std::fs::write(&file, users).expect("the directory is writable");
         server.arguments.push(format!("--aclfile={}", file.display()));
     }
@@ -158,7 +159,8 @@ fn assert_user_works(site: &Site) {
 fn assert_empty_trees_go(site: &Site) {
     let counts = || {
         let (survey, directories) = (nodes::survey(site)?, site.servers.iter().map(|it| &it.0.data_dir));
-        let replicas = survey.members.iter().flat_map(|it| it.replicas.values()).filter(|it| it.votes).count();
+        let replicas =
+            survey.members.iter().flat_map(|it| it.replicas.values()).filter(|it| it.votes).count();
         let entries = directories.flat_map(|dir| std::fs::read_dir(dir).expect("it exists")).flatten();
         let trees = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("tree-")).count();
         assert!(replicas < NODES * survey.groups().len(), "every node has every group");
@@ -260,7 +262,8 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
     let dir = oracle::fresh_dir("upgrade");
     println!("data and logs stay in {} if the test fails", dir.display());
     let mut old = nodes::site(Path::new(&released), &dir, NODES);
-    let help = std::process::Command::new(&released).arg("--help").output().expect("the released program runs");
+    let help =
+        std::process::Command::new(&released).arg("--help").output().expect("the released program runs");
     if String::from_utf8_lossy(&help.stdout).contains("--aclfile") {
         add_user(&mut old);
     }

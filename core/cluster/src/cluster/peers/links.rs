@@ -630,7 +630,7 @@ impl Links {
                 for former in self.peers.iter_mut().filter(|peer| !matches!(peer.state, State::Up(..))) {
                     former.card.take_if(|former| former.node == card.node);
                 }
-                self.peers[place].card = Some(card);
+                self.peers[place].card = Some(discovery::without_long_lists(card));
                 if !self.peers[place].told.is_empty() {
                     self.tell(place, "");
                 }

@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::format::{after, prefix, tagged};
 use super::scan::{Cursor, Output};
-use super::{Error, Kv, Pair, Scan, Version, append, check_sizes};
+use super::{Error, Kv, Pair, Scan, Version, append};
 use crate::ordered::KEY;
 use crate::store::{Range, Step, stamped};
 

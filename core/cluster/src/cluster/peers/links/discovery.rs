@@ -10,7 +10,8 @@ use pinion_command::protocol::card::{Card, KNOWN_MAX};
 use pinion_command::protocol::endpoint::Endpoint;
 use pinion_command::protocol::packet;
 use pinion_command::protocol::packet::Kind;
-use pinion_shard::limits::NODES_MAX;
+use pinion_shard::NodeId;
+use pinion_shard::limits::{MEMBERS_MAX, NODES_MAX};
 use pinion_wal::Mono;
 
 use super::{Links, State};
@@ -42,6 +43,18 @@ impl Links {
         self.meet_endpoints(&leaders.met_endpoints(), now);
         if self.own.core == 0 {
             leaders.note_reached(self.cards().flatten());
+        }
+    }
+
+    /// [`Links::place_of`] for many nodes, without a scan for each.
+    pub(crate) fn place_finder(&self) -> impl Fn(NodeId) -> Option<usize> + use<> {
+        let up = self.peers.iter().enumerate().filter(|(_, peer)| matches!(peer.state, State::Up(..)));
+        let mut places =
+            Vec::from_iter(up.filter_map(|(place, peer)| Some((peer.card.as_ref()?.node, place))));
+        tiny_sort::unstable::sort(&mut places);
+        move |NodeId(node)| {
+            let &(found, place) = places.get(places.partition_point(|(other, _)| *other < node))?;
+            (found == node).then_some(place)
         }
     }
 
@@ -101,4 +114,12 @@ impl Links {
 pub(super) fn read_answer(body: &[u8]) -> Result<Vec<Endpoint>, String> {
     let found = serde_json::from_slice::<Vec<Endpoint>>(body).ok().filter(|found| found.len() <= KNOWN_MAX);
     found.ok_or_else(|| "its list of endpoints is malformed".to_owned())
+}
+
+/// What a core keeps of a peer's card. With their lists, all cards would grow with the square of the nodes.
+pub(super) fn without_long_lists(card: Card) -> Card {
+    if card.members.len().max(card.known.len() + card.known_names.len()) <= MEMBERS_MAX {
+        return card;
+    }
+    Card { members: Vec::new(), known: Vec::new(), known_names: Vec::new(), ..card }
 }

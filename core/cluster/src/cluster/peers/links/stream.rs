@@ -19,6 +19,9 @@ use pinion_wal::Mono;
 
 use super::SILENCE_MS_MAX;
 
+/// A send of at most this many bytes is taken for a few pings or pongs.
+const PINGS_BYTES_MAX: usize = 32;
+
 /// Packets of one kind that have left, and that the kernel has not taken.
 #[derive(Debug, Default)]
 struct Untaken {
@@ -151,7 +154,14 @@ impl Stream {
         }
         if !self.out.is_empty() {
             self.unsent.end = self.end();
-            let full = std::mem::replace(&mut self.out, outbox.buffer());
+            let mut full = outbox.buffer();
+            if self.out.len() <= PINGS_BYTES_MAX {
+                // Most connections of a large cluster carry nothing else, and need no buffer of their own.
+                full.append(&mut self.out);
+                self.out.shrink_to(PINGS_BYTES_MAX);
+            } else {
+                std::mem::swap(&mut full, &mut self.out);
+            }
             outbox.send(self.conn, full);
         }
     }
