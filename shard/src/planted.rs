@@ -148,6 +148,8 @@
 //! | `members-listed-in-every-group` | a join to a large cluster logs an entry in every group |
 //! | `removed-member-overlooked` | a group that omits the member list keeps the replica of a removed node |
 //! | `returned-member-uninformed` | a member that was cut off keeps an outdated lasting notice |
+//! | `any-core-asks-for-time` | a stalled core of the oracle's node delays all cores of other nodes |
+//! | `stalled-first-core-ignored` | a core keeps its groups although it can get no timestamps |
 //! | `outage-unreported` | a node that cannot serve looks healthy |
 //! | `balance-interrupts-steps` | a leadership moves for balance while a command runs in steps |
 //! | `members-fetched-singly` | an intersection needs a round trip for each member on another node |

@@ -55,6 +55,7 @@ mod snapshots;
 mod spread;
 mod staged;
 mod stages;
+mod stalled_cores;
 mod streamed_replies;
 mod topology;
 mod transactions;

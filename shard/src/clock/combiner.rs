@@ -1,7 +1,8 @@
 //! Combines the demands of a node's cores for timestamps into one request to the oracle of another node.
 //!
-//! A core queues its demand. Whichever core finds no request in flight sends one for all queued demands.
-//! The core that receives the answer divides the range, and wakes the others.
+//! A core queues its demand, and calls core 0 if no request is in flight. Core 0 sends one for all queued demands,
+//! divides the answer, and wakes the others. The link of another core would lead through a further core of the
+//! oracle's node, whose stalls would then delay this whole node.
 //!
 //! | invariant | reason |
 //! |---|---|
@@ -9,6 +10,7 @@
 //! | no timestamp is given to two cores (T13) | the parts are disjoint, and an answer is accepted once |
 //! | a node has one request in flight | the next follows its answer, or [`ASK_AGAIN_MS`] |
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pinion_wal::{Mono, planted};
@@ -61,15 +63,20 @@ impl State {
 
 /// What the cores of a node share about their request for timestamps.
 #[derive(Debug, Default)]
-pub(crate) struct Combiner(Mutex<State>);
+pub(crate) struct Combiner {
+    state: Mutex<State>,
+    /// The time of the oldest call that core 0 has not taken, or 0.
+    called_at: AtomicU64,
+}
 
 impl Combiner {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues the demand of a core, or replaces its queued one. It is ignored while an earlier one is being served.
-    pub fn demand(&self, core: CoreId, count: u64, now: Mono) {
+    /// Returns whether a request is in flight.
+    pub fn demand(&self, core: CoreId, count: u64, now: Mono) -> bool {
         let (mut state, index, demand) = (self.lock(), usize::from(core.0), Demand { count, at: now });
         state.expire(now);
         if state.slots.len() <= index {
@@ -79,6 +86,21 @@ impl Combiner {
             let joins = state.deadline.is_some() && planted::is("late-core-joins-request");
             state.slots[index] = if joins { Slot::Requested(demand) } else { Slot::Queued(demand) };
         }
+        state.deadline.is_some()
+    }
+
+    /// Asks core 0 for a turn. Returns whether the caller must wake it.
+    pub fn call(&self, now: Mono) -> bool {
+        self.called_at.compare_exchange(0, now.0.max(1), Ordering::AcqRel, Ordering::Acquire).is_ok()
+    }
+
+    pub fn called_at(&self) -> Option<Mono> {
+        Some(Mono(self.called_at.load(Ordering::Acquire))).filter(|at| at.0 > 0)
+    }
+
+    /// Core 0 takes a call before it looks at the demands, so it misses none.
+    pub fn take_call(&self) -> bool {
+        self.called_at().is_some() && self.called_at.swap(0, Ordering::AcqRel) > 0
     }
 
     /// The number and the count of a request that the caller must send now, if one is due. Numbers begin at
@@ -178,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn any_core_replaces_a_lost_request() {
+    fn a_lost_request_is_replaced() {
         let combiner = Combiner::default();
         combiner.demand(CoreId(0), 1, ms(0));
         let lost = combiner.request(0, ms(0)).expect("none is in flight");

@@ -89,10 +89,10 @@ impl Fetched {
         self.wanted.take()
     }
 
-    /// Demands timestamps for the work that has arrived by `now`.
-    pub fn demand(&self, combiner: &Combiner, core: CoreId, count: u64, now: Mono) {
+    /// Demands timestamps for the work that has arrived by `now`. Returns whether a request is in flight.
+    pub fn demand(&self, combiner: &Combiner, core: CoreId, count: u64, now: Mono) -> bool {
         self.has_demanded.set(true);
-        combiner.demand(core, count, now);
+        combiner.demand(core, count, now)
     }
 
     /// Replaces the range if a new one has arrived, and returns the oracle's time that came with it.

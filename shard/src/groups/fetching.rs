@@ -3,7 +3,7 @@
 use super::Groups;
 use crate::clock::Issued;
 use crate::consensus::peer::{Ask, Grant, Said};
-use crate::{CLOCK_GROUP, NodeId};
+use crate::{CLOCK_GROUP, CoreId, NodeId, planted};
 
 impl Groups {
     /// Tells the cores of this node which node has the oracle. Queues this core's demand for timestamps, and
@@ -18,15 +18,17 @@ impl Groups {
         }
         let (keeper, env) = (NodeId(self.env.word.keeper()), &mut self.env);
         let (own, was_answered) = (env.layout.node, std::mem::take(&mut env.peers.was_granted_time));
-        if keeper == own || (wanted == 0 && !was_answered) {
+        let (combiner, now, core) = (&env.peers.register.combiner, env.now.mono, CoreId(0));
+        let is_in_flight = wanted > 0 && keeper != own && env.fetched.demand(combiner, env.core, wanted, now);
+        if env.core != core && !planted::is("any-core-asks-for-time") {
+            // An oracle on this node needs no request, but the call shows whether its core has stalled.
+            if wanted > 0 && !is_in_flight && combiner.call(now) {
+                env.view.to_wake = env.view.to_wake.max(1);
+            }
             return;
         }
-        let (combiner, now) = (&env.peers.register.combiner, env.now.mono);
-        if wanted > 0 {
-            env.fetched.demand(combiner, env.core, wanted, now);
-        }
-        // A request that is lost delays all cores, so a core without a link leaves it to the others.
-        if env.peers.unreachable.contains(&keeper) {
+        let is_due = combiner.take_call() || wanted > 0 || was_answered;
+        if !is_due || keeper == own || env.peers.unreachable.contains(&keeper) {
             return;
         }
         let Some((number, count)) = combiner.request(env.fetched.seed, now) else { return };
@@ -34,8 +36,6 @@ impl Groups {
         let mut others = env.peers.members.replicas.iter().map(|it| it.node()).filter(|node| *node != own);
         let any = || others.nth(number as usize % others.clone().count().max(1));
         if let Some(to) = Some(keeper).filter(|keeper| keeper.0 != 0).or_else(any) {
-            // The answer arrives on the connection of that core anyway.
-            let core = env.layout.core_of(CLOCK_GROUP);
             env.peers.outgoing.push(Said::Ask(Ask { node: own, core, number, count }).to(to));
         }
     }

@@ -6,15 +6,18 @@ use pinion_wal::disk::{Failures, OpId};
 use super::leadership::DiskFault;
 use super::{Groups, Member};
 use crate::consensus::peer::Handicap;
-use crate::limits::TICK_MS;
+use crate::limits::{ELECTION_TICKS, TICK_MS};
 use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, Replies, ReplyError, planted};
 
-/// A core reports an outage after this long without a leader of the timestamp group. An election is shorter.
+/// A core reports an outage after this long without a leader of the timestamp group, and later by as much as
+/// the election timeout was raised.
 const LEADERLESS_MS_MAX: u64 = 3_000;
 /// A core reports an outage after this long without a lease on the users. The first lease after a start takes less.
 const UNLEASED_MS_MAX: u64 = 2_000;
 /// A disk counts as full or failing for this long after the last sign of it, because a flush that tries again shows none.
 const FULL_MS: u64 = 1_000;
+/// Core 0 counts as stalled if it has ignored a call for timestamps for this long.
+const CALLED_MS_MAX: u64 = 500;
 
 const FULL_DISK: DiskFault = DiskFault {
     name: "full disk",
@@ -134,8 +137,8 @@ impl Groups {
         if self.env.is_removed() {
             return Some(Outage::Removed);
         }
-        let is_leaderless =
-            self.fitness.leaderless_since.is_some_and(|it| now >= it.plus_millis(LEADERLESS_MS_MAX));
+        let limit_ms = LEADERLESS_MS_MAX + (self.env.election_ticks - ELECTION_TICKS) as u64 * TICK_MS;
+        let is_leaderless = self.fitness.leaderless_since.is_some_and(|it| now >= it.plus_millis(limit_ms));
         if is_leaderless {
             return Some(Outage::NoMajority);
         }
@@ -211,8 +214,12 @@ impl Groups {
             .into_iter()
             .find_map(|(until, fault)| (now < until).then_some(fault))
             .or(self.env.is_disk_hung(due).then_some(HUNG_DISK));
+        let called_at = self.env.peers.register.combiner.called_at();
+        let lacks_time = called_at.is_some_and(|at| due >= at.plus_millis(CALLED_MS_MAX))
+            && !planted::is("stalled-first-core-ignored");
         let handicap = match self.env.peers.unreachable.len() {
             _ if fault.is_some() => Handicap::DISK,
+            _ if lacks_time => Handicap::of_links(usize::MAX),
             _ if planted::is("cut-link-ignored") => Handicap::NONE,
             unreachable => Handicap::of_links(unreachable),
         };

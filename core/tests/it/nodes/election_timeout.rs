@@ -87,6 +87,19 @@ fn a_leader_with_an_outdated_timeout_serves_no_old_value() {
     assert!(answer(&mut cluster, reader, &format!("GET {key}")).unwrap().starts_with("-TRYAGAIN"));
 }
 
+/// O10
+#[test]
+fn a_long_election_is_no_outage() {
+    let mut cluster = spread(745);
+    set_timeout(&mut cluster, 0, Some(6_000));
+    let oracle = (0..3).find(|node| groups(&mut cluster, *node).leads(pinion_shard::CLOCK_GROUP).is_some());
+    let [oracle, survivor, third] = [0, 1, 2].map(|ahead| (oracle.expect("one leads") + ahead) % 3);
+    cluster.crash(oracle, Pattern::Nothing);
+    assert!(!cluster.run_until(MILLIS, |cluster| groups(cluster, survivor).outage().is_some()));
+    cluster.crash(third, Pattern::Nothing);
+    assert!(cluster.run_until(2 * MILLIS, |cluster| groups(cluster, survivor).outage().is_some()));
+}
+
 /// M1.
 #[test]
 fn the_timeout_needs_feature_level_2_and_cannot_be_shorter_than_a_lease_allows() {

@@ -332,6 +332,7 @@ fn an_unreachable_member_keeps_no_group_awake() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
 fn planted_bugs_are_caught() {
     for (bug, test) in [
         ("members-listed-in-every-group", "a_change_of_members_concerns_only_the_groups_of_that_node"),

@@ -6,7 +6,7 @@ use crate::consensus::peer::{Frame, Said};
 /// The history also checks that timestamps follow real time.
 #[test]
 fn a_node_has_one_request_for_timestamps_in_flight() {
-    let mut combined = 0;
+    let mut requests = 0;
     for seed in [5, 6, 12] {
         let size = Size { nodes: 3, places: 3, groups: 12, spreads: true };
         let mut cluster = Cluster::found(seed, size).expect("disks without faults");
@@ -34,7 +34,8 @@ fn a_node_has_one_request_for_timestamps_in_flight() {
                             earlier.is_none_or(|(_, overdue)| overdue <= cluster.now),
                             "seed {seed}: {ask:?}"
                         );
-                        combined += usize::from(core != ask.core);
+                        assert_eq!(core, ask.core);
+                        requests += 1;
                     }
                     Said::Grant(grant) => in_flight.retain(|_, (number, _)| *number != grant.number),
                     _ => {}
@@ -42,5 +43,5 @@ fn a_node_has_one_request_for_timestamps_in_flight() {
             }
         }
     }
-    assert!(combined > 20, "only {combined} requests came from a second core");
+    assert!(requests > 20, "only {requests} requests were sent");
 }
