@@ -74,6 +74,19 @@ struct Proposed {
     sent: Option<Mono>,
     /// Whether it was told to be stable here.
     is_stable: bool,
+    /// Whether its commands were answered with `Unknown`.
+    is_given_up: bool,
+}
+
+impl Proposed {
+    /// Answers its commands with `Unknown`, once. Their origins then hear of no further milestone.
+    fn give_up(&mut self, node: &Node, out: &mut dyn Replies) {
+        self.is_stable = true;
+        if !std::mem::replace(&mut self.is_given_up, true) {
+            headers_of(node, self.index)
+                .for_each(|it| refuse_all(&it.origin, it.count, ReplyError::Unknown, out));
+        }
+    }
 }
 
 /// What the groups of a core share in a turn.
@@ -367,11 +380,9 @@ impl Group {
     /// A leader of another term decides about what is not committed.
     fn give_up_proposed(&mut self, out: &mut dyn Replies) {
         let submitted = self.machine.apply.last_submitted();
-        while let Some(proposed) = self.proposed.pop_back_if(|proposed| proposed.index > submitted) {
+        while let Some(mut proposed) = self.proposed.pop_back_if(|proposed| proposed.index > submitted) {
             self.proposed_bytes -= proposed.bytes;
-            for header in headers_of(&self.node, proposed.index) {
-                refuse_all(&header.origin, header.count, ReplyError::Unknown, out);
-            }
+            proposed.give_up(&self.node, out);
         }
         // The gate has let them pass for this term only.
         self.refuse_pending(Mono(u64::MAX), ReplyError::TryAgain, out);

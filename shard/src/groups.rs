@@ -153,6 +153,9 @@ impl Groups {
         self.tick(out);
         self.collect_stable();
         self.settle(out);
+        if self.log_deadline().is_some_and(|deadline| deadline <= now.mono) {
+            self.give_up_on_log(out);
+        }
         self.late.deliver(out);
     }
 
@@ -384,6 +387,7 @@ impl Groups {
         waits
             .chain([
                 starved,
+                self.log_deadline(),
                 timeless,
                 self.env.peers.next_tick,
                 self.next_snapshot_deadline(),

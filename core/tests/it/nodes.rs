@@ -18,6 +18,7 @@ mod flushes;
 mod forwarding;
 mod gateways;
 mod hand_overs;
+mod hung_server;
 mod interest;
 mod keyspace;
 mod keyviz;

@@ -131,6 +131,7 @@ impl Group {
             time_ms,
             sent: None,
             is_stable: false,
+            is_given_up: false,
         });
         self.proposed_bytes += bytes;
         self.last_stamp = Timestamp(next.0 - 1);
@@ -149,6 +150,14 @@ impl Group {
             entry.extend_from_slice(pending.batch.as_bytes());
         }
         entry.into()
+    }
+
+    /// Answers all that waits for the disk. The group must [commit alone](Group::commits_alone), so the writes are still applied.
+    pub fn give_up_on_disk(&mut self, out: &mut dyn Replies) {
+        self.machine.refuse_reads(ReplyError::TryAgain);
+        self.machine.apply.give_up_replies_to(self.node.last().index, out);
+        let submitted = self.machine.apply.last_submitted();
+        self.proposed.iter_mut().filter(|it| it.index > submitted).for_each(|it| it.give_up(&self.node, out));
     }
 
     /// Refuses batches that came before `limit`.

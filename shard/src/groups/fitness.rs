@@ -4,7 +4,7 @@ use pinion_wal::Mono;
 use pinion_wal::disk::{Failures, OpId};
 
 use super::leadership::DiskFault;
-use super::{Groups, Member};
+use super::{Groups, Member, Options};
 use crate::consensus::peer::Handicap;
 use crate::limits::{ELECTION_TICKS, TICK_MS};
 use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, Replies, ReplyError, planted};
@@ -95,6 +95,8 @@ pub(super) struct Fitness {
     full_until: Mono,
     failing_until: Mono,
     leaderless_since: Option<Mono>,
+    /// When a single server last gave up the requests that waited for its log.
+    given_up_at: Mono,
     oldest_operation: Option<OpId>,
     failures: Option<Failures>,
 }
@@ -199,6 +201,23 @@ impl Groups {
                     group.machine.refuse_reads(ReplyError::TryAgain);
                 }
             }
+        }
+    }
+
+    /// When a single server gives up the requests that wait for its log. It has no other replica to hand over to.
+    #[inline]
+    pub(super) fn log_deadline(&self) -> Option<Mono> {
+        let Options { lock_wait_ms_max: timeout_ms, wait_ms_max, .. } = self.env.options;
+        let oldest =
+            self.env.flights.front().filter(|_| timeout_ms > 0 && !planted::is("hung-log-awaited"))?;
+        Some(oldest.since.max(self.fitness.given_up_at).plus_millis(timeout_ms.max(wait_ms_max)))
+    }
+
+    #[cold]
+    pub(super) fn give_up_on_log(&mut self, out: &mut dyn Replies) {
+        self.fitness.given_up_at = self.env.now.mono;
+        for Member { group, .. } in self.members.iter_mut().filter(|member| member.group.commits_alone()) {
+            group.give_up_on_disk(out);
         }
     }
 

@@ -149,15 +149,16 @@ fn a_hung_or_full_disk_shows_in_the_health() {
     scene.site.put_on(0, disk);
     // Without --nodes and --node, it is a single server.
     scene.site.servers[0].0.arguments.drain(..4);
-    scene.start(&[]);
+    scene.start(&["--request-timeout=2000".to_owned()]);
     let mut client = scene.site.connect(0, START).unwrap();
     trouble.delay_ms.store(12_000, Ordering::Relaxed);
     client.push(&[b"SET", b"a", b"1"]);
     client.flush().unwrap();
     scene.await_outage(r#"pinion_outage{cause="hung_disk"} 1"#, "the disk does not complete");
     await_text("true", || (scene.value("pinion_disk_stalled_seconds") > 1.0).to_string());
+    let reply = format!("{:?}", client.reply().unwrap());
+    assert!(reply.contains("UNKNOWN") || reply.contains("TRYAGAIN"), "{reply}");
     trouble.delay_ms.store(0, Ordering::Relaxed);
-    client.reply().unwrap();
     scene.await_metric("pinion_ready 1");
 
     trouble.is_full.store(true, Ordering::Relaxed);

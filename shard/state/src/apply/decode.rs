@@ -20,6 +20,8 @@ pub(super) struct Reading {
     pub term: Term,
     pub data: Bytes,
     pub answer: bool,
+    /// Whether this replica reports its changes, with or without replies.
+    is_reported: bool,
     /// Commands up to here were executed before the rows were written out, and are passed over.
     executed: Option<Timestamp>,
     /// Where the batch at hand begins, and its header if its commands are not all decoded.
@@ -120,6 +122,7 @@ impl Reading {
             term,
             data,
             answer,
+            is_reported: answer,
             executed,
             batch_at: 0,
             batch: None,
@@ -164,7 +167,7 @@ impl Reading {
             to: (self.answer && kind.is_answered()).then(|| header.origin.reply_to(index)),
             late: header.deadline_ms != 0 && header.stamp.time_ms > header.deadline_ms,
             is_displaced: self.is_displaced,
-            is_reported: self.answer,
+            is_reported: self.is_reported,
             is_identified: header.client_id != 0,
         }))
     }

@@ -128,6 +128,8 @@ pub struct Apply {
     run_bytes_max: usize,
     halted: Option<Halt>,
     in_flight: InFlight,
+    /// The commands up to this entry were answered with `Unknown`.
+    given_up: LogIndex,
     replies: ReplyCache,
 }
 
@@ -164,6 +166,7 @@ impl Apply {
             run_bytes_max: 0,
             halted: None,
             in_flight: InFlight::default(),
+            given_up: LogIndex(0),
         })
     }
 
@@ -367,7 +370,7 @@ impl Apply {
     /// When the replica has halted: the entry is not executed.
     pub fn submit(&mut self, entry: Committed) -> Result<(), Halt> {
         let next = self.follow(entry.index);
-        if entry.answer {
+        if entry.answer && entry.index > self.given_up {
             self.in_flight.push(entry.index, entry.data.clone());
         }
         next?;
@@ -461,11 +464,14 @@ impl Apply {
         self.in_flight.abandon((self.published_of, self.published), out);
         self.line.give_up_replies();
         self.reading.iter_mut().for_each(|reading| reading.answer = false);
-        for waiting in &mut self.submitted {
-            if let Waiting::Entry(entry) = waiting {
-                entry.answer = false;
-            }
-        }
+        self.given_up = self.given_up.max(self.last_submitted);
+    }
+
+    /// The same for the entries up to `last`. The caller answers those that are not submitted yet, and they must commit.
+    #[doc(hidden)]
+    pub fn give_up_replies_to(&mut self, last: LogIndex, out: &mut dyn Replies) {
+        self.give_up_replies(out);
+        self.given_up = self.given_up.max(last);
     }
 
     fn advance(&mut self, commands_max: usize, out: &mut dyn Replies) -> Result<bool, Halt> {
@@ -590,7 +596,9 @@ impl Apply {
         match next {
             Waiting::Entry(entry) | Waiting::Step(entry, _) => {
                 self.submitted_bytes -= entry.data.len();
-                Some(Reading::new(entry, executed))
+                let mut reading = Reading::new(entry, executed);
+                reading.answer &= reading.index > self.given_up;
+                Some(reading)
             }
             Waiting::Configuration(index, term, configuration) => {
                 self.store.state.configuration = Some(configuration);
