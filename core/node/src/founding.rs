@@ -9,6 +9,7 @@ use std::fs::OpenOptions;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -140,7 +141,13 @@ pub fn end_joining(directory: &Path) -> Result<(), FoundingError> {
 
 /// Creates an empty file durably.
 pub(super) fn create_marker(directory: &Path, name: &str) -> std::io::Result<()> {
-    OpenOptions::new().write(true).create(true).truncate(true).open(directory.join(name))?.sync_all()?;
+    OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(directory.join(name))?
+        .sync_all()?;
     sync(directory)
 }
 

@@ -23,7 +23,7 @@ use super::{normalized, random, sync_dir};
 
 /// The file in the data directory that lists its volumes.
 pub const RECORD: &str = "VOLUMES";
-/// A symbolic link to the record. It is a regular file in a copy that has followed all links, and so needs no volume.
+/// A symbolic link to a marker. It is a regular file in a copy that has followed the links to volumes, and so needs no volume.
 const WITNESS: &str = "VOLUMES.link";
 /// The file in a volume that names its data directory.
 pub(super) const MARKER: &str = "VOLUME";
@@ -79,7 +79,15 @@ impl Identities {
         links: &Links,
         listed: &BTreeSet<String>,
     ) -> Result<Self, String> {
+        let has_no_links = !Record::is_expected(data_dir) && links.volumes().next().is_none();
         let data_dir = normalized(data_dir).map_err(|cause| format!("{}: {cause}", data_dir.display()))?;
+        let has_files = |path: &&String| links.orphans_on(path).is_ok_and(|files| !files.is_empty());
+        if let Some(path) = record.iter().filter(|_| has_no_links).flat_map(|it| &it.volumes).find(has_files)
+        {
+            return Err(format!(
+                "{data_dir} lacks the symbolic links to its files in {path}. Copy the original again with cp -a"
+            ));
+        }
         let mut markers = BTreeMap::new();
         for path in links.volumes().chain(listed.iter().map(String::as_str)) {
             markers.insert(path.to_owned(), load::<Marker>(&Path::new(path).join(MARKER))?);
@@ -204,7 +212,7 @@ impl Identities {
             Err((_, cause)) if is_full(&cause) && self.new.is_empty() => return Ok(()),
             stored => stored.map_err(failed)?,
         }
-        let witnessed = add_witness(data_dir).map_err(|cause| (self.data_dir.clone(), cause));
+        let witnessed = self.add_witness(data_dir);
         let raised = witnessed.and_then(|()| self.mark(&self.record.volumes, last + 1)).and_then(|()| {
             self.record.starts = last + 1..=last + 1;
             self.store(data_dir)
@@ -215,13 +223,15 @@ impl Identities {
     /// Forgets the volumes that are not listed. No link may point to them any more.
     pub fn keep_only(&mut self, data_dir: &Path, listed: &BTreeSet<String>) -> Result<(), String> {
         let written = if listed.is_empty() {
-            let _ = fs::remove_file(data_dir.join(WITNESS));
-            let _ = fs::remove_file(data_dir.join(RECORD));
-            let removed = sync_dir(data_dir);
+            let remove = |name| match fs::remove_file(data_dir.join(name)) {
+                Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(()),
+                removed => removed.and_then(|()| sync_dir(data_dir)),
+            };
+            let removed = [RECORD, WITNESS].into_iter().try_for_each(remove);
             removed.map_err(|cause| (self.data_dir.clone(), cause))
         } else if self.record.volumes != *listed {
             self.record.volumes.clone_from(listed);
-            self.store(data_dir)
+            self.add_witness(data_dir).and_then(|()| self.store(data_dir))
         } else {
             Ok(())
         };
@@ -239,15 +249,17 @@ impl Identities {
     fn store(&self, data_dir: &Path) -> Result<(), (String, io::Error)> {
         store(data_dir, RECORD, &self.record).map_err(|cause| (self.data_dir.clone(), cause))
     }
-}
 
-fn add_witness(data_dir: &Path) -> io::Result<()> {
-    if Record::is_expected(data_dir) {
-        return Ok(());
+    fn add_witness(&self, data_dir: &Path) -> Result<(), (String, io::Error)> {
+        let (link, new) = (data_dir.join(WITNESS), data_dir.join(temporary(WITNESS)));
+        let marker = self.paths().next().map(|path| Path::new(path).join(MARKER));
+        let Some(marker) = marker.filter(|marker| !fs::read_link(&link).is_ok_and(|it| it == *marker)) else {
+            return Ok(());
+        };
+        let _ = fs::remove_file(&new);
+        let linked = std::os::unix::fs::symlink(marker, &new).and_then(|()| fs::rename(new, link));
+        linked.and_then(|()| sync_dir(data_dir)).map_err(|cause| (self.data_dir.clone(), cause))
     }
-    let _ = fs::remove_file(data_dir.join(WITNESS));
-    std::os::unix::fs::symlink(RECORD, data_dir.join(WITNESS))?;
-    sync_dir(data_dir)
 }
 
 fn is_full(cause: &io::Error) -> bool {

@@ -182,6 +182,25 @@ fn a_copy_that_follows_links_is_independent() {
     site.assert_tables("copy/tree-1");
 }
 
+/// These are the copies that `rsync -r` and `rsync -a --copy-unsafe-links` make.
+#[test]
+fn a_copy_without_the_links_to_volumes_does_not_harm_its_original() {
+    let site = with_tables("unlinked");
+    let follow = ["-lname", "/*", "-exec", "sh", "-c", r#"cp "$0" "$0~" && mv "$0~" "$0""#, "{}", ";"];
+    for (change, words) in [(&["-delete"][..], "lacks the symbolic links"), (&follow, "from an earlier use")]
+    {
+        site.rename("data", "original");
+        site.copy("-a", "original", "data");
+        let mut find = std::process::Command::new("find");
+        assert!(find.arg(site.path("data")).args(["-type", "l"]).args(change).status().unwrap().success());
+        site.assert_refused(site.open(&["a", "b"], &[]), words);
+        fs::remove_dir_all(site.path("data")).unwrap();
+        site.rename("original", "data");
+        site.open(&["a", "b"], &[]).unwrap();
+        site.assert_tables("data/tree-1");
+    }
+}
+
 #[test]
 fn a_lost_record_or_marker_is_written_again() {
     let site = with_tables("rewritten");
