@@ -380,8 +380,11 @@ impl Groups {
         // A row, or an entry, may have been read by a task that ran after the last look at what waits for it.
         let stirred =
             self.busy().any(|member| member.group.machine.apply.is_stirred()) || self.laggards.have_news();
-        let late = (stirred || !self.late.is_empty() || !self.env.attention.dirty.is_empty())
-            .then_some(self.env.now.mono);
+        let late = (stirred
+            || self.is_called_for_time()
+            || !self.late.is_empty()
+            || !self.env.attention.dirty.is_empty())
+        .then_some(self.env.now.mono);
         let timeless =
             (self.waits_for_time() || !self.questions.tokens.is_empty()).then(|| self.next_look_for_time());
         waits

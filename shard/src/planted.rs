@@ -151,6 +151,7 @@
 //! | `any-core-asks-for-time` | a stalled core of the oracle's node delays all cores of other nodes |
 //! | `stalled-first-core-ignored` | a core keeps its groups although it can get no timestamps |
 //! | `hung-log-awaited` | a single server does not answer writes while its disk hangs |
+//! | `flushed-replica-stays` | a removed replica keeps its rows if its tables hold the last entry of an idle group |
 //! | `outage-unreported` | a node that cannot serve looks healthy |
 //! | `balance-interrupts-steps` | a leadership moves for balance while a command runs in steps |
 //! | `members-fetched-singly` | an intersection needs a round trip for each member on another node |

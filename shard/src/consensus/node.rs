@@ -171,8 +171,10 @@ impl Node {
             ..Config::default()
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let raw = RawNode::new(&config, cache, &logger)
+        let mut raw = RawNode::new(&config, cache, &logger)
             .expect("the configuration is valid and the cache has all entries");
+        // Each replica would hold 2 KiB for every other one, although only a leader uses that.
+        raw.raft.maybe_free_inflight_buffers();
         let seen = Seen { term: raw.raft.term, role: raw.raft.state, leader: raw.raft.leader_id };
         let mut node = Self {
             raw,
@@ -402,6 +404,7 @@ impl Node {
         for change in changes(&self.configuration(), next).ok_or(Unreachable)? {
             self.raw.apply_conf_change(&change).map_err(|_| Unreachable)?;
         }
+        self.raw.raft.maybe_free_inflight_buffers();
         if self.is_leader() && !self.is_voter() {
             // `raft` would let it go on.
             let term = self.raw.raft.term;

@@ -1,9 +1,9 @@
 //! When a replica that was removed from its group may delete its rows.
 
 use super::Group;
-use crate::LogIndex;
 use crate::consensus::peer::Notice;
 use crate::consensus::storage::LogPoint;
+use crate::{LogIndex, planted};
 
 impl Group {
     /// Whether it has rows or entries of the group.
@@ -19,19 +19,29 @@ impl Group {
             && (self.state.is_stopped() || !self.has_something())
     }
 
-    /// Whether its term and the end of its log are all that it has.
+    /// Whether its term and the end of its log are all that it must keep.
     pub fn may_close(&self) -> bool {
-        self.state.is_running() && !self.has_something() && !self.node.is_leader() && self.node.is_settled()
+        // Rows are removed at a later boundary. An idle group has none if the tables hold its last entry.
+        let is_flushed_copy = self.releasing_notice().is_some()
+            && self.machine.apply.tree().flushed_index() == self.node.last().index
+            && !planted::is("flushed-replica-stays");
+        let is_idle = self.state.is_running() && !self.node.is_leader() && self.node.is_settled();
+        is_idle && (!self.has_something() || is_flushed_copy)
+    }
+
+    /// Its notice, if that says that all voters have what this replica has.
+    fn releasing_notice(&self) -> Option<&Notice> {
+        let last = self.node.last();
+        self.outside.as_deref().filter(|Notice { kept, .. }| {
+            (kept.term, kept.index) >= (last.term, last.index) && kept.index >= self.node.committed()
+        })
     }
 
     /// The notice by which its rows and entries may go, if it has any.
     pub fn may_hollow_out(&self) -> Option<&Notice> {
-        let (notice, last) = (self.outside.as_deref()?, self.node.last());
-        let flushed = self.machine.apply.tree().flushed_index();
-        let is_covered = (notice.kept.term, notice.kept.index) >= (last.term, last.index)
-            && notice.kept.index >= self.node.committed();
+        let (notice, flushed) = (self.releasing_notice()?, self.machine.apply.tree().flushed_index());
         let may_change = !self.state.is_stopped() && !self.node.is_leader() && notice.kept.index > flushed;
-        (self.has_something() && is_covered && may_change).then_some(notice)
+        (self.has_something() && may_change).then_some(notice)
     }
 
     /// Of a leader: see [`Notice::kept`].

@@ -40,6 +40,12 @@ impl Groups {
         }
     }
 
+    /// Whether this core has to ask for the timestamps of a sibling.
+    pub(super) fn is_called_for_time(&self) -> bool {
+        let peers = &self.env.peers;
+        peers.has_company() && self.env.core == CoreId(0) && peers.register.combiner.called_at().is_some()
+    }
+
     /// Issues timestamps of this node's oracle. If it has none, it does not answer, and the other node asks again.
     pub(super) fn answer_ask(&mut self, Ask { node, core, number, count }: Ask) {
         if count == 0 {

@@ -252,6 +252,9 @@ impl Groups {
         self.rouse(at);
         self.member_ids.remove(at);
         let Member { mut group, .. } = self.members.remove(at);
+        if self.members.len() < self.members.capacity() / 2 {
+            self.members.shrink_to_fit();
+        }
         self.renumber(&|other| (other != at).then(|| other - usize::from(other > at)));
         self.departed = self.departed.plus(&group);
         group.machine.apply.stop();

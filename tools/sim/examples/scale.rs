@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use pinion_host::allocator::Allocator;
+use pinion_shard::catalog::Request;
 use pinion_shard::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
 use pinion_shard::{FIRST_DATA_GROUP, GroupId, Groups};
 use pinion_turn::sim::{Cluster, NodeOptions};
@@ -17,7 +18,7 @@ use pinion_wal::disk::sim::Pattern;
 
 const GROUPS_PER_NODE: usize = 4;
 /// The length of each measurement, in simulated seconds.
-const SECONDS: u64 = 10;
+const SECONDS: u64 = 6;
 
 struct Counting(AtomicUsize);
 
@@ -53,6 +54,25 @@ fn is_at_rest(cluster: &Cluster) -> bool {
     cluster.is_whole() && cluster.serves() && cluster.running_cores().all(sleeps)
 }
 
+fn set(cluster: &mut Cluster, name: &str, value: u64) {
+    while cluster.catalog().is_none_or(|catalog| catalog.settings.get(name) != Some(&value)) {
+        let core = cluster.node_mut(0).expect("it runs").machine_mut(0).owner_mut();
+        drop(core.request(Request::Set { name: name.to_owned(), value: Some(value) }, ""));
+        pass(cluster, 1);
+    }
+}
+
+/// Returns the bytes of an idle second, the further bytes of one join, and the replicas of the new node.
+fn join(cluster: &mut Cluster) -> (u64, u64, usize) {
+    let joiner = cluster.join().expect("the size was checked");
+    let joining = pass(cluster, SECONDS);
+    assert!(is_at_rest(cluster), "the join takes longer than the measurement");
+    let idle = pass(cluster, SECONDS);
+    let core = cluster.running_cores().nth(joiner).expect("it has joined");
+    let replicas = core.statuses(FIRST_DATA_GROUP..GroupId(u32::MAX)).filter(|it| it.votes).count();
+    (idle / SECONDS, joining.saturating_sub(idle), replicas)
+}
+
 fn measure(nodes: usize) {
     let groups = u32::try_from(nodes * GROUPS_PER_NODE).expect("the size was checked");
     let mut options = NodeOptions::small(1, groups, 1);
@@ -62,40 +82,45 @@ fn measure(nodes: usize) {
     options.shard.wal.retained_bytes_max = 1 << 20;
     let mut cluster = Cluster::start(vec![options; MEMBERS_MAX]);
     pass(&mut cluster, 2);
-    while cluster.count() < nodes - 1 {
+    // Without the scheduler, a new node gets its share at once.
+    set(&mut cluster, "scheduler", 0);
+    set(&mut cluster, "report-interval", 600_000);
+    while cluster.count() < nodes - 2 {
         cluster.join();
     }
     while !is_at_rest(&cluster) {
         assert!(cluster.now().0 < 600_000_000_000, "the cluster does not come to rest");
         pass(&mut cluster, 1);
     }
-    pass(&mut cluster, SECONDS / 2);
+    pass(&mut cluster, SECONDS);
 
-    let joiner = cluster.join().expect("the size was checked");
-    let joining = pass(&mut cluster, SECONDS);
-    assert!(is_at_rest(&cluster), "the join takes longer than the measurement");
-    let idle = pass(&mut cluster, SECONDS);
-    let core = cluster.running_cores().nth(joiner).expect("it has joined");
-    let moved = core.statuses(FIRST_DATA_GROUP..GroupId(u32::MAX)).filter(|it| it.votes).count();
+    let (_, filling, moved) = join(&mut cluster);
+    // The scheduler would fill the next node only after the measurement.
+    set(&mut cluster, "scheduler", 1);
+    let (idle, joining, replicas) = join(&mut cluster);
+    assert_eq!(replicas, 0);
 
-    // A crash frees all of a node but its simulated disk.
+    // A crash frees all of a node. The copies keep the blocks of its simulated disk.
+    let _disks =
+        Vec::from_iter((0..nodes).map(|node| Some(cluster.node_mut(node)?.disk_mut()?.image().clone())));
     let before = HEAP.0.load(Relaxed);
     (0..nodes).for_each(|node| cluster.crash(node, Pattern::Everything));
     let heap = before - HEAP.0.load(Relaxed);
     let per_node = |bytes: u64| bytes as f64 / nodes as f64 / 1e3;
     println!(
-        "{nodes} nodes, per node: {:.0} kB of heap, {:.1} kB/s when idle, {:.1} kB more for a join that moves {moved} replicas",
+        "{nodes} nodes, per node: {:.0} kB of heap, {:.1} kB/s when idle, {:.1} kB for a join, {:.1} kB if it moves {moved} replicas",
         per_node(heap as u64),
-        per_node(idle / SECONDS),
-        per_node(joining.saturating_sub(idle)),
+        per_node(idle),
+        per_node(joining),
+        per_node(filling),
     );
 }
 
 fn main() -> Result<(), &'static str> {
-    let size = |text: String| text.parse().ok().filter(|nodes| (9..=500).contains(nodes));
+    let size = |text: String| text.parse().ok().filter(|nodes| (10..=500).contains(nodes));
     let sizes: Option<Vec<usize>> = std::env::args().skip(1).map(size).collect();
     let sizes =
-        sizes.filter(|sizes| !sizes.is_empty()).ok_or("name cluster sizes from 9 to 500, such as 25 200")?;
+        sizes.filter(|sizes| !sizes.is_empty()).ok_or("name cluster sizes from 10 to 500, such as 25 200")?;
     sizes.into_iter().for_each(measure);
     Ok(())
 }

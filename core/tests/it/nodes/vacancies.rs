@@ -124,3 +124,24 @@ fn a_recovery_does_not_report_a_deleted_tree_as_damage() {
     cluster.restart(node);
     increment_all(&mut cluster, node, 1);
 }
+
+#[test]
+fn a_replica_that_has_flushed_its_own_removal_is_deleted() {
+    let (mut cluster, node, other) = four(524);
+    begin_move(&mut cluster, node, other);
+    let has_applied_it = |cluster: &mut Cluster| {
+        let core = groups(cluster, node);
+        let state = core.machine(FIRST_DATA_GROUP).map(|machine| machine.state());
+        state.and_then(|it| it.configuration.as_ref()).is_some_and(|it| !it.has(core.layout().replica()))
+    };
+    assert!(cluster.run_until(MILLIS, has_applied_it));
+    groups(&mut cluster, node).flush();
+    assert_trees_follow_replicas(&mut cluster);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_planted_bug_is_caught() {
+    let test = "nodes::vacancies::a_replica_that_has_flushed_its_own_removal_is_deleted";
+    pinion_core::planted::assert_caught("flushed-replica-stays", &[test]);
+}

@@ -116,7 +116,7 @@ impl Groups {
         }
     }
 
-    /// Closes the replicas that have neither rows nor entries, and that their groups do not include. Once in a tick.
+    /// Closes the replicas that their groups neither include nor need. Once in a tick.
     pub(in crate::groups) fn close_unused(&mut self, out: &mut dyn Replies) {
         if self.env.peers.members.level < Level::VACANCIES || self.env.wal.writable().is_err() {
             return;
