@@ -47,7 +47,7 @@ pub struct Options {
     #[arg(long)]
     seconds: Option<f64>,
     /// Number of keys, and of elements of each collection type: a multiple of 1000. The default is
-    /// 1000000, or 200000 on the scoreboard
+    /// 1000000, or 200000 on the scoreboard and in the suite `groups`
     #[arg(long)]
     keys: Option<u64>,
     /// Run Pinion with its default settings, and let servers and clients use all CPUs
@@ -79,7 +79,7 @@ pub struct Options {
 
 impl Options {
     fn keys(&self, suite: Suite) -> u64 {
-        self.keys.unwrap_or(if suite.is_scoreboard() { 200_000 } else { 1_000_000 })
+        self.keys.unwrap_or(if suite.is_scoreboard() || suite == Suite::Groups { 200_000 } else { 1_000_000 })
     }
 
     fn seconds(&self, suite: Suite) -> f64 {
@@ -99,9 +99,13 @@ impl Options {
             return Err("--seconds must be above 0 and at most 3600".to_owned());
         }
         let flag = match suite {
-            Suite::Kvrocks | Suite::Etcd | Suite::Growth | Suite::Replicated if self.defaults => "--defaults",
+            Suite::Kvrocks | Suite::Etcd | Suite::Growth | Suite::Groups | Suite::Replicated
+                if self.defaults =>
+            {
+                "--defaults"
+            }
             Suite::Cache | Suite::Growth if self.three_nodes => "--three-nodes",
-            Suite::Etcd | Suite::Growth if self.against.is_some() => "--against",
+            Suite::Etcd | Suite::Growth | Suite::Groups if self.against.is_some() => "--against",
             _ => return Ok(()),
         };
         Err(format!(

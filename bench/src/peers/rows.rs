@@ -23,6 +23,7 @@ pub enum Suite {
     Postgres,
     Etcd,
     Growth,
+    Groups,
     Scoreboard(Family),
     Sustained,
     Bullmq,
@@ -40,6 +41,7 @@ impl Suite {
             Self::Postgres => "postgres",
             Self::Etcd => "etcd",
             Self::Growth => "growth",
+            Self::Groups => "groups",
             Self::Scoreboard(Family::Strings) => "scoreboard/strings",
             Self::Scoreboard(Family::SeveralKeys) => "scoreboard/several-keys",
             Self::Scoreboard(Family::Scripts) => "scoreboard/scripts",
@@ -62,7 +64,7 @@ impl Suite {
             Self::Kvrocks => &[Peer::Kvrocks],
             Self::Postgres => &[Peer::Postgres],
             Self::Etcd => &[Peer::Etcd],
-            Self::Growth | Self::Bystanders | Self::Replicated => &[],
+            Self::Growth | Self::Groups | Self::Bystanders | Self::Replicated => &[],
         }
     }
 
@@ -228,6 +230,12 @@ fn other_rows() -> Vec<Row> {
     ]
 }
 
+fn groups_row() -> Row {
+    let set = format!("SET __key__ {VALUE}");
+    let load = closed_loop(16, &[&set]);
+    Row::new(Suite::Groups, "set-256-groups", "SET, P16, 256 groups on one core", load).filled_by(&set)
+}
+
 fn sustained_row() -> Row {
     let set = format!("SET __key__ {VALUE}");
     let row = Row::new(Suite::Sustained, "set-sustained", "Sustained SET, P16", closed_loop(16, &[&set]));
@@ -264,6 +272,7 @@ fn all() -> Vec<Row> {
     let in_memory = collection_rows(Suite::Collections, "", "");
     let on_disk = collection_rows(Suite::Kvrocks, "kvrocks-", ", larger than memory");
     let mut rows = [string_rows(), in_memory, on_disk, other_rows()].concat();
+    rows.push(groups_row());
     rows.extend(Family::ALL.into_iter().flat_map(Family::rows));
     rows.push(sustained_row());
     rows.push(Row::new(Suite::Bullmq, "empty-jobs", "BullMQ, empty jobs", closed_loop(1, &[])));

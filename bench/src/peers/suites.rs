@@ -81,6 +81,7 @@ pub fn start(options: &Options, programs: &Programs, rows: &[Row]) -> Result<Vec
         }
         Suite::Etcd => starter.clusters(&rows[0]),
         Suite::Growth => [10, 1].into_iter().map(|times| starter.grown(times, &rows[0])).collect(),
+        Suite::Groups => [256, 1].into_iter().map(|groups| starter.divided(groups, &rows[0])).collect(),
     }
 }
 
@@ -163,6 +164,16 @@ impl Starter<'_> {
             // The cache holds about 3 million keys. Most requests ask for keys that it already has.
             let requests = Some(5 * keys.min(3_000_000));
             side.load(load::Options { requests, ..row.load.clone() }).map(drop)
+        })
+    }
+
+    /// Pinion with this many groups.
+    fn divided(&self, groups: u32, row: &Row) -> Result<Side, String> {
+        let (name, flags) =
+            (format!("Pinion with --groups {groups}"), format!("--memory 4GiB --groups {groups}"));
+        prepared(self.pinion(&name, &self.programs.pinion, &flags)?, |side| {
+            side.fill(row)?;
+            side.settle()
         })
     }
 
