@@ -56,6 +56,8 @@
 //! keeps an address of 8 bytes in memory.
 
 #[doc(hidden)]
+pub mod checksum;
+#[doc(hidden)]
 pub mod collect;
 #[cfg(any(test, feature = "harness"))]
 pub mod crash;

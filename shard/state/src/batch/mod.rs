@@ -8,6 +8,8 @@
 //! | the body's crc is computed once, by the builder, and checked by every replica before it executes | [`Batch::check_body`] |
 //! | command i executes at `base + i` | apply |
 
+use pinion_wal::checksum::crc32c;
+
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Encode, Operation};
 use crate::command::{Command, Control};
@@ -294,7 +296,7 @@ impl BatchBuilder {
             client_id: 0,
             client_sequence: 0,
             body_bytes: u32::try_from(body.len()).expect("bounded by the batch limit"),
-            body_crc: crc32c::crc32c(body),
+            body_crc: crc32c(body),
         };
         self.bytes[..HEADER_BYTES].copy_from_slice(&header.encode());
         BatchBuf { bytes: self.bytes }
@@ -335,7 +337,7 @@ impl<'a> Batch<'a> {
 
     /// Compares the body with its crc.
     pub fn check_body(&self) -> Result<(), BatchError> {
-        let (expected, found) = (self.header.body_crc, crc32c::crc32c(self.body));
+        let (expected, found) = (self.header.body_crc, crc32c(self.body));
         if expected == found { Ok(()) } else { Err(BatchError::BodyCrc { expected, found }) }
     }
 

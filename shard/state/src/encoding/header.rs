@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use pinion_wal::checksum::crc32c;
+
 use crate::encoding::key::Keyspace;
 use crate::limits::EXEC_LEVEL;
 use crate::membership::members::Level;
@@ -275,7 +277,7 @@ impl Header {
             return Err(BatchError::Magic { found });
         }
         known("header version", get!(bytes, version).into(), 1..=HEADER_VERSION.into())?;
-        let (expected, found) = (crc32c::crc32c(&bytes[..header_crc::AT]), get!(bytes, header_crc));
+        let (expected, found) = (crc32c(&bytes[..header_crc::AT]), get!(bytes, header_crc));
         if expected != found {
             return Err(BatchError::HeaderCrc { expected, found });
         }
@@ -338,7 +340,7 @@ impl Origin {
 }
 
 pub(crate) fn renew_crc(header: &mut [u8]) {
-    let crc = crc32c::crc32c(&header[..header_crc::AT]);
+    let crc = crc32c(&header[..header_crc::AT]);
     put!(header, header_crc, crc);
 }
 
