@@ -46,6 +46,7 @@ use pinion_lsm::{Boundary, Tree};
 use pinion_wal::task::Spawner;
 pub(crate) use prefetch::Prefetch;
 use reply_cache::{Admission, ReplyCache};
+use smallvec::SmallVec;
 pub use store::{Garbage, keyspace_guards};
 use store::{Performed, Store};
 pub(crate) use store::{Place, live};
@@ -443,7 +444,9 @@ impl Apply {
         }
         self.line.metrics.fetched += self.store.lookups.fetched.take();
         self.in_flight.forget(self.applied.0);
-        self.in_flight.tell(out);
+        if !self.in_flight.is_empty() {
+            self.in_flight.tell(out);
+        }
         result
     }
 
@@ -477,6 +480,9 @@ impl Apply {
     fn advance(&mut self, commands_max: usize, out: &mut dyn Replies) -> Result<bool, Halt> {
         let mut left = commands_max;
         loop {
+            if self.is_idle() {
+                return Ok(false);
+            }
             self.retire(out)?;
             // A large command writes one slice per run, so that other groups get their turn.
             if self.line.is_writing() {
@@ -485,7 +491,7 @@ impl Apply {
             }
             self.seal_if_asked();
             let mut admitted = 0;
-            while admitted < left && self.line.has_room() {
+            while admitted < left && self.has_entries() && self.line.has_room() {
                 match self.admit(left - admitted, out)? {
                     0 => break,
                     more => admitted += more,
@@ -616,11 +622,10 @@ impl Apply {
     ) -> Result<usize, HaltCause> {
         let data = reading.data.clone();
         let mut done = 0;
-        // Commands are taken out one by one: to iterate over it by value would copy some kilobytes.
-        let mut window: [Option<Opened<'_>>; PREFETCH_COMMANDS] = [const { None }; PREFETCH_COMMANDS];
+        let mut window = Window::new();
         loop {
-            let opened = self.open_window(reading, &data, &mut window)?;
-            for (number, opened) in window[..opened].iter_mut().filter_map(Option::take).enumerate() {
+            self.open_window(reading, &data, &mut window)?;
+            for (number, opened) in window.iter().enumerate() {
                 if number > 0 && !(self.line.is_empty() && self.may_write()) {
                     reading.rewind(&opened.item, &mut self.store.state);
                     return Ok(done);
@@ -628,7 +633,7 @@ impl Apply {
                 self.execute(reading.index, &data, opened, out)?;
                 done += 1;
             }
-            if opened == 0 || done >= left || !(self.line.is_empty() && self.may_write()) {
+            if reading.is_done() || done >= left || !(self.line.is_empty() && self.may_write()) {
                 return Ok(done);
             }
         }
@@ -639,37 +644,36 @@ impl Apply {
         &mut self,
         reading: &mut Reading,
         data: &'d Bytes,
-        window: &mut [Option<Opened<'d>>],
-    ) -> Result<usize, HaltCause> {
-        let mut opened = 0;
-        for slot in window.iter_mut() {
+        window: &mut Window<'d>,
+    ) -> Result<(), HaltCause> {
+        window.clear();
+        while window.len() < PREFETCH_COMMANDS && !reading.is_done() {
             let Some(item) = reading.next(&mut self.store.state)? else { break };
-            opened += 1;
             let work = item.open(data)?;
             let place = self.store.place_of(&work, &item.env);
             if let Some(place) = &place {
                 self.tree().prefetch_slot(place.hash);
             }
-            *slot = Some(Opened { item, work, place, only_key: None });
+            window.push(Opened { item, work, place, only_key: None });
         }
         let mut others = 0;
-        for opened in window[..opened].iter().flatten() {
+        for opened in window.iter() {
             match &opened.place {
                 Some(place) => self.tree().prefetch_put(&place.row, place.hash),
                 None => others += 1,
             }
         }
         if others > 1 {
-            self.prefetch_operations(&mut window[..opened]);
+            self.prefetch_operations(window);
         }
-        Ok(opened)
+        Ok(())
     }
 
     /// Prefetches the first rows of the operations in a window.
     #[inline(never)]
-    fn prefetch_operations(&self, window: &mut [Option<Opened<'_>>]) {
+    fn prefetch_operations(&self, window: &mut [Opened<'_>]) {
         let mut prefetches = [const { None }; PREFETCH_COMMANDS];
-        for (opened, prefetch) in window.iter_mut().flatten().zip(&mut prefetches) {
+        for (opened, prefetch) in window.iter_mut().zip(&mut prefetches) {
             if let Work::Program(Program::Operation(operation)) = opened.work {
                 *prefetch = Prefetch::of_operation(self.tree(), opened.item.env.keyspace, operation);
                 opened.only_key = prefetch.as_ref().and_then(|it| it.only_key);
@@ -683,32 +687,32 @@ impl Apply {
         &mut self,
         entry: LogIndex,
         data: &Bytes,
-        opened: Opened<'_>,
+        opened: &Opened<'_>,
         out: &mut dyn Replies,
     ) -> Result<(), HaltCause> {
         let Opened { item, work, place, only_key } = opened;
-        self.store.journal.begin(&item, out);
+        self.store.journal.begin(item, out);
         if item.is_identified {
-            match self.replies.admit(&mut self.store, data, &item, out) {
+            match self.replies.admit(&mut self.store, data, item, out) {
                 Admission::Execute => {}
                 Admission::Answered => {
-                    self.publish(entry, &item);
+                    self.publish(entry, item);
                     return Ok(());
                 }
                 Admission::NeedsDisk(_) => {
-                    return Ok(self.line.admit(&self.store, entry, data, item, false)?);
+                    return Ok(self.line.admit(&self.store, entry, data, item.clone(), false)?);
                 }
             }
         }
-        let answer = |reply: Reply<'_>| self.replies.answer(data, &item, reply, out);
-        match self.store.perform(&work, place.as_ref(), only_key.as_ref(), &item.env, answer)? {
+        let answer = |reply: Reply<'_>| self.replies.answer(data, item, reply, out);
+        match self.store.perform(work, place.as_ref(), only_key.as_ref(), &item.env, answer)? {
             Performed::Done => {
                 self.line.metrics.straight += 1;
                 self.replies.trim(&mut self.store, item.env.at);
-                self.publish(entry, &item);
+                self.publish(entry, item);
                 self.store.journal.end(out);
             }
-            Performed::NeedsTask => self.line.admit(&self.store, entry, data, item, true)?,
+            Performed::NeedsTask => self.line.admit(&self.store, entry, data, item.clone(), true)?,
         }
         Ok(())
     }
@@ -724,6 +728,9 @@ impl Apply {
         Ok(done)
     }
 }
+
+/// Commands that are prefetched together. The unused slots cost nothing, which matters for short entries.
+type Window<'d> = SmallVec<[Opened<'d>; PREFETCH_COMMANDS]>;
 
 /// A command that is about to be executed.
 struct Opened<'d> {
