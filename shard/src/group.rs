@@ -260,6 +260,9 @@ impl Group {
 
     /// When something of this group has waited too long.
     pub fn wait_deadline(&self, wait_ms_max: u64) -> Option<Mono> {
+        if !self.is_waiting() {
+            return None;
+        }
         let batch = self.pending.front().map(|pending| pending.since);
         let oldest = [batch, self.waiting.oldest()].into_iter().flatten().min();
         // What has waited for exactly so long may wait on.

@@ -319,9 +319,9 @@ impl Groups {
             let group = &mut member.group;
             group.stranded =
                 !writable && group.node.is_only_voter() && !group.leads_ready() && group.has_applied_all();
-            let due = writable
-                && member.next_duty(self.env.now.mono, time_ms).is_some_and(|due| due <= self.env.now.mono);
-            if due || member.group.is_waiting() || member.begins() {
+            let now = self.env.now.mono;
+            let is_due = || writable && member.next_duty(now, time_ms).is_some_and(|due| due <= now);
+            if member.group.is_waiting() || member.begins() || is_due() {
                 self.mark(at);
             }
         }
@@ -622,7 +622,9 @@ impl Groups {
                 self.env.request_seal(&mut self.members[at].group);
             }
         }
-        self.apply(at, out);
+        if self.has_ready(at) {
+            self.apply(at, out);
+        }
         let moment = self.env.moment(refuse);
         let group = &mut self.members[at].group;
         group.publish(&moment, self.env.time_ms, out);

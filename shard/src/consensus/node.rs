@@ -428,16 +428,15 @@ impl Node {
     /// # Errors
     /// When this replica does not lead, or is handing its leadership over.
     pub fn propose(&mut self, data: Bytes) -> Result<LogIndex, NotLeader> {
-        if !self.is_leader() {
+        // `raft` does the same for a `MsgPropose`, but building that message costs more than the append.
+        let is_member = self.raw.raft.prs().get(self.raw.raft.id).is_some();
+        let mut entries = [Entry { data, ..Entry::default() }];
+        if !(self.takes_proposals() && is_member && self.raw.raft.append_entry(&mut entries)) {
             return Err(NotLeader);
         }
-        let entry = Entry { data, ..Entry::default() };
-        let mut message = Message { from: self.raw.raft.id, ..Message::default() };
-        message.set_msg_type(MessageType::MsgPropose);
-        message.entries = vec![entry].into();
-        self.raw.step(message).map_err(|_| NotLeader)?;
+        self.raw.raft.bcast_append();
         self.settle(false);
-        Ok(self.last().index)
+        Ok(LogIndex(entries[0].index))
     }
 
     /// Takes a message of a peer.
@@ -495,7 +494,7 @@ impl Node {
         let entries = ready.take_entries();
         let hard_state = ready.hs().cloned();
         let durable = hard_state.as_ref().filter(|new| {
-            let old = self.stored_hard_state();
+            let old = self.raw.store().hard_state();
             new.term != old.term || new.vote != old.vote
         });
         let durable = durable.cloned();
@@ -720,6 +719,11 @@ impl Node {
     pub fn last(&self) -> LogPoint {
         let log = &self.raw.raft.raft_log;
         LogPoint { index: LogIndex(log.last_index()), term: Term(log.last_term()) }
+    }
+
+    /// The index of the last entry, without the lookup of its term.
+    pub(crate) fn last_index(&self) -> LogIndex {
+        LogIndex(self.raw.raft.raft_log.last_index())
     }
 
     /// The commit index.

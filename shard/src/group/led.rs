@@ -24,14 +24,12 @@ pub struct Led {
 impl Led {
     #[inline]
     pub(crate) fn new(by: Option<ReplicaId>, term: Term, configuration: &crate::Configuration) -> Self {
-        let voters =
-            std::array::from_fn(|place| configuration.voters.get(place).map_or(0, |voter| voter.node().0));
-        let mut kept = configuration
-            .placement
-            .iter()
-            .flat_map(|goal| &goal.learners)
-            .filter(|it| configuration.has(**it));
-        let learners = std::array::from_fn(|_| kept.next().map_or(0, |learner| learner.node().0));
+        let (mut voters, mut learners) = ([0; MEMBERS_MAX], [0; MEMBERS_MAX]);
+        voters.iter_mut().zip(&configuration.voters).for_each(|(node, voter)| *node = voter.node().0);
+        if let Some(goal) = &configuration.placement {
+            let kept = goal.learners.iter().filter(|it| configuration.has(**it));
+            learners.iter_mut().zip(kept).for_each(|(node, learner)| *node = learner.node().0);
+        }
         let (copies, is_settled) = (configuration.copies(), configuration.outgoing.is_empty());
         Self { by: by.map(ReplicaId::node), term, copies, voters, is_settled, learners }
     }

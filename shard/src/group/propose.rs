@@ -62,7 +62,7 @@ impl Group {
         }
         let (base, time_ms) = self.take_stamps(moment, commands, since)?;
         self.waiting.tell_time(time_ms);
-        let index = self.node.last().index.next();
+        let index = self.node.last_index().next();
         let mut next = base;
         let (range, level) = (RangeId(u64::from(self.id.0)), self.configuration.members.level);
         for pending in self.pending.iter_mut().take(batches) {

@@ -1,13 +1,13 @@
 //! What Raft has ready for one group: entries to log, and committed ones to apply.
 
 use pinion_wal::{EntryRef, HardState};
-use raft::eraftpb::EntryType;
+use raft::eraftpb::{Entry, EntryType};
 
 use super::Groups;
 use super::env::Flight;
 use crate::apply::{Committed, Halt};
 use crate::consensus::node::Ready;
-use crate::group::Event;
+use crate::group::{Event, Group};
 use crate::{CLOCK_GROUP, LogIndex, Replies, ReplyError, Term, planted};
 
 impl Groups {
@@ -50,10 +50,16 @@ impl Groups {
                 // In the next turn: what an entry writes takes time.
                 self.mark(at);
             }
-            if !progressed {
+            if !progressed || !self.has_ready(at) {
                 return;
             }
         }
+    }
+
+    /// Whether another [`Groups::apply`] would log, send or execute anything.
+    pub(super) fn has_ready(&self, at: usize) -> bool {
+        let Group { node, machine, .. } = &self.members[at].group;
+        !machine.apply.is_idle() || !node.is_settled()
     }
 
     /// Logs new entries, and hands committed ones to the pipeline. Returns whether Raft had anything ready.
@@ -63,15 +69,17 @@ impl Groups {
             progressed = true;
             self.wake(at);
             self.log_ready(at, &mut ready);
-            self.commit(at, ready)?;
+            self.commit(at, &mut ready.committed)?;
         }
         Ok(progressed)
     }
 
     fn log_ready(&mut self, at: usize, ready: &mut Ready) {
         self.members[at].group.note_adoptions(&ready.entries);
-        self.hasten_heartbeats(at, ready);
-        self.post(at, std::mem::take(&mut ready.messages));
+        if !(ready.messages.is_empty() && ready.messages_when_stable.is_empty()) {
+            self.hasten_heartbeats(at, ready);
+            self.post(at, std::mem::take(&mut ready.messages));
+        }
         let messages = std::mem::take(&mut ready.messages_when_stable);
         let member = &mut self.members[at];
         let id = member.group.id;
@@ -86,18 +94,10 @@ impl Groups {
                 position = Some(member.group.log.voted);
             }
         }
-        if !ready.entries.is_empty() {
-            let entries: Vec<EntryRef<'_>> = ready
-                .entries
-                .iter()
-                .map(|entry| EntryRef {
-                    index: LogIndex(entry.index),
-                    term: Term(entry.term),
-                    kind: entry.entry_type as u8,
-                    data: &entry.data,
-                })
-                .collect();
-            position = Some(self.env.wal.append_entries(id, commit, &entries));
+        for entry in &ready.entries {
+            let (index, term) = (LogIndex(entry.index), Term(entry.term));
+            let entry = EntryRef { index, term, kind: entry.entry_type as u8, data: &entry.data };
+            position = Some(self.env.wal.append_entries(id, commit, &[entry]));
         }
         match position {
             _ if planted::is("report-before-stable") => {
@@ -123,17 +123,17 @@ impl Groups {
     }
 
     /// Hands what is committed to the pipeline. What it cannot take halts it; what follows is then owed an answer only.
-    fn commit(&mut self, at: usize, ready: Ready) -> Result<(), Halt> {
+    fn commit(&mut self, at: usize, committed: &mut [Entry]) -> Result<(), Halt> {
         let mut taken = Ok(());
-        for entry in ready.committed {
+        for entry in committed {
             let (index, term) = (LogIndex(entry.index), Term(entry.term));
             if entry.entry_type != EntryType::EntryNormal {
                 taken = self.configure(at, index, term, &entry.data);
                 continue;
             }
             let group = &mut self.members[at].group;
-            let answer = group.answers(term);
-            taken = group.machine.apply.submit(Committed { index, term, data: entry.data, answer });
+            let (answer, data) = (group.answers(term), std::mem::take(&mut entry.data));
+            taken = group.machine.apply.submit(Committed { index, term, data, answer });
         }
         taken
     }
@@ -146,7 +146,7 @@ impl Groups {
         while let Some(mut ready) = self.members[at].group.node.ready() {
             self.log_ready(at, &mut ready);
             // The pipeline has halted: whatever is handed to it is answered below.
-            drop(self.commit(at, ready));
+            drop(self.commit(at, &mut ready.committed));
         }
         self.members[at].group.abandon(out);
         if self.env.peers.has_company() {

@@ -35,7 +35,7 @@ impl Reclamation {
         if !group.keeps_keys() {
             return None;
         }
-        let collect = group.may_propose().then(|| self.collector.next_deadline(group)).flatten();
+        let collect = self.collector.next_deadline(group).filter(|_| group.may_propose());
         let sweep = self.sweep.next_deadline(group, now, time_ms);
         [collect, sweep, self.reclaimer.next_deadline(&group.machine.apply)].into_iter().flatten().min()
     }

@@ -45,7 +45,7 @@ pub(super) struct Sweep {
 
 impl Sweep {
     fn needs_survey(&self, group: &Group) -> bool {
-        (self.wants_survey || group.may_propose()) && !group.machine.apply.census().borrow().is_surveyed()
+        !group.machine.apply.census().borrow().is_surveyed() && (self.wants_survey || group.may_propose())
     }
 
     /// The time after which this replica should look for expired keys.
