@@ -14,6 +14,8 @@ use super::message::{self, ReadAfter};
 /// A batch is closed, and another one begun, when it has grown to so many bytes.
 pub const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
 
+/// The initial capacity of a batch: its header and about 2 short writes.
+const BATCH_BYTES_FIRST: usize = 512;
 /// The first batches of a departure are searched one by one.
 const SEARCHED_BATCHES: usize = 8;
 /// Positions of earlier turns are dropped above this number. Groups come and go.
@@ -98,23 +100,28 @@ pub struct Written {
 #[derive(Default)]
 pub struct Spare {
     items: Vec<Vec<u8>>,
+    /// The sum of their capacities.
+    bytes: usize,
 }
 
-/// Buffers kept for later turns.
-const SPARE_BUFFERS_MAX: usize = 64;
+/// The capacity of all buffers that are kept for later turns. A turn may need a small one for each group.
+const SPARE_BYTES_MAX: usize = 4 << 20;
 /// A larger buffer is freed.
 const SPARE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 impl Spare {
     /// An empty buffer.
     pub fn take(&mut self) -> Vec<u8> {
-        self.items.pop().unwrap_or_default()
+        let buffer = self.items.pop().unwrap_or_default();
+        self.bytes -= buffer.capacity();
+        buffer
     }
 
     /// Gives a buffer back.
     pub fn give(&mut self, mut buffer: Vec<u8>) {
         let worth = (1..=SPARE_BUFFER_BYTES_MAX).contains(&buffer.capacity());
-        if worth && self.items.len() < SPARE_BUFFERS_MAX {
+        if worth && self.bytes + buffer.capacity() <= SPARE_BYTES_MAX {
+            self.bytes += buffer.capacity();
             buffer.clear();
             self.items.push(buffer);
         }
@@ -225,7 +232,9 @@ impl Departure {
             if let Some(retries) = flights.retries_mut().filter(|_| waiter.is_retried()) {
                 retries.open_batch(group, flight);
             }
-            let builder = BatchBuilder::reuse(spare.take()).in_keyspace(keyspace).in_epoch(epoch);
+            let mut buffer = spare.take();
+            buffer.reserve(BATCH_BYTES_FIRST);
+            let builder = BatchBuilder::reuse(buffer).in_keyspace(keyspace).in_epoch(epoch);
             self.push_batch(OpenBatch { group, flight, builder, after: spare.take(), finished: None })
         });
         &mut self.batches[place]

@@ -184,9 +184,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             self.state.parked.note_batch(batch.group, finished.as_bytes());
         }
         self.owner.submit(batch.group, finished, self.collector);
-        let after = std::mem::take(&mut batch.after);
-        self.execute(self.state.core, &mut Items::of(&after), 0);
-        batch.after = after;
+        if !batch.after.is_empty() {
+            self.execute(self.state.core, &mut Items::of(&batch.after), 0);
+        }
     }
 
     fn execute(&mut self, from: CoreId, items: &mut Items<'_>, begun: u64) {

@@ -346,11 +346,8 @@ impl<'a> Items<'a> {
 
     fn trail(&mut self) -> Option<Item<'a>> {
         let flight = self.u32()?;
-        let mut marks = [0; MARK_COUNT];
-        for mark in &mut marks {
-            *mark = self.u64()?;
-        }
-        Some(Item::Trail { flight, trail: Trail::from_marks(marks) })
+        let marks = self.take(8 * MARK_COUNT)?.as_chunks().0.first_chunk()?;
+        Some(Item::Trail { flight, trail: Trail::from_marks(marks.map(u64::from_le_bytes)) })
     }
 
     fn reply(&mut self) -> Option<Item<'a>> {
@@ -489,9 +486,7 @@ pub fn put_parking(out: &mut Vec<u8>, group: GroupId, flight: u32, parking: &Par
 pub fn put_trail(out: &mut Vec<u8>, flight: u32, trail: &Trail) {
     out.push(TRAIL);
     put(out, flight);
-    for mark in trail.marks() {
-        out.extend_from_slice(&mark.to_le_bytes());
-    }
+    out.extend_from_slice(trail.marks().map(u64::to_le_bytes).as_flattened());
 }
 
 /// Appends a reply, or a part of one.

@@ -19,6 +19,9 @@ use crate::cluster::peers::is_guest;
 /// A message up to this size always has room, so that large replies do not fail short reads.
 const SHORT_MESSAGE_BYTES: usize = 16 << 10;
 
+/// The initial capacity of a message: the replies and stage timestamps of about 6 short batches.
+const MESSAGE_BYTES_FIRST: usize = 512;
+
 /// Replies to one sibling core.
 #[derive(Default)]
 struct Outgoing {
@@ -91,6 +94,7 @@ impl Responder {
         }
         let outgoing = &mut self.outgoing[to.core.0 as usize];
         if outgoing.message.is_empty() {
+            outgoing.message.reserve(MESSAGE_BYTES_FIRST);
             message::begin_replies(&mut outgoing.message);
         }
         if outgoing.answered.last() != Some(&to.slot) {
