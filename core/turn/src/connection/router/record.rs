@@ -27,6 +27,22 @@ pub(super) struct Measured {
     end_ticks: u64,
 }
 
+/// The size of the hash table that adds up equal measurements. One word marks its used slots.
+const SUM_SLOTS: usize = u64::BITS as usize;
+
+impl Measured {
+    fn slot(&self) -> usize {
+        let sum = self.trail.marks().iter().fold(0_u64, |sum, mark| sum.wrapping_add(*mark));
+        (sum.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SUM_SLOTS.ilog2())) as usize
+    }
+
+    /// Whether both add the same values to the same histograms.
+    fn is_like(&self, other: &Self) -> bool {
+        let key = |it: &Self| (Passed { flight: 0, ..it.run.passed }, it.end_ticks);
+        key(self) == key(other) && self.trail == other.trail
+    }
+}
+
 /// The replies of the last turn, until the next turn has recorded them.
 #[derive(Default)]
 pub(super) struct LastTurn {
@@ -39,6 +55,14 @@ pub(super) struct LastTurn {
     receive_ticks_max: u64,
     end_ticks: u64,
     wall_ms: u64,
+}
+
+/// What the slow runs of one turn share.
+struct Keeping {
+    /// See [`Slow::surplus`].
+    surplus: usize,
+    /// The address that was formatted last. With many groups, one pipeline has many runs.
+    peer: (Option<ConnId>, String),
 }
 
 /// Where replies that took long are recorded.
@@ -142,28 +166,48 @@ impl ReplyRouter {
     /// behind. On a core with little to do their counters are in no cache, 3 us that a reply need not wait for: the end of its send
     /// brings the next turn.
     pub fn fill_histograms(&mut self, stages: &mut Stages) {
-        for Measured { run: Run { passed, count, .. }, trail, end_ticks } in self.measured.drain(..) {
-            let durations = stages.record(&trail, passed.start_ticks, end_ticks, count as u64);
-            self.tally.record(passed.label, passed.failed, &durations, count as u64);
+        // The batches that one turn sent to one core usually have the same timestamps. Each slot adds up such runs.
+        let mut sums = [None::<(&Measured, u64)>; SUM_SLOTS];
+        let mut used = 0_u64;
+        let mut record =
+            |(Measured { run: Run { passed, .. }, trail, end_ticks }, count): (&Measured, u64)| {
+                let durations = stages.record(trail, passed.start_ticks, *end_ticks, count);
+                self.tally.record(passed.label, passed.failed, &durations, count);
+            };
+        for measured in &self.measured {
+            let (slot, count) = (measured.slot(), measured.run.count as u64);
+            used |= 1 << slot;
+            match &mut sums[slot] {
+                Some((first, sum)) if first.is_like(measured) => *sum += count,
+                other => other.replace((measured, count)).into_iter().for_each(&mut record),
+            }
         }
+        while used != 0 {
+            sums[used.trailing_zeros() as usize].into_iter().for_each(&mut record);
+            used &= used - 1;
+        }
+        self.measured.clear();
     }
 
     /// Keeps the requests of the last turn that took long. It skips whole runs by an upper bound.
     fn keep_slow(&self, slow: &mut Slow, send_ticks: u64, ticks_per_micro: u64) {
-        let mut surplus = None;
+        let mut keeping = None;
         for Measured { run, trail, end_ticks } in &self.measured[self.last_turn.first_run..] {
             let Passed { start_ticks, label, .. } = run.passed;
             let ticks_max =
                 self.last_turn.receive_ticks_max + end_ticks.saturating_sub(start_ticks) + send_ticks;
             if slow.wants(nanos(ticks_max, ticks_per_micro)) && !label.is_rejected() {
-                let surplus = surplus.get_or_insert_with(|| self.log_surplus(slow, ticks_per_micro));
+                let keeping = keeping.get_or_insert_with(|| Keeping {
+                    surplus: self.log_surplus(slow, ticks_per_micro),
+                    peer: Default::default(),
+                });
                 self.keep(
                     run,
                     &trail.durations(start_ticks, *end_ticks),
                     send_ticks,
                     ticks_per_micro,
                     slow,
-                    surplus,
+                    keeping,
                 );
             }
         }
@@ -200,10 +244,10 @@ impl ReplyRouter {
         send_ticks: u64,
         ticks_per_micro: u64,
         slow: &mut Slow,
-        surplus: &mut usize,
+        Keeping { surplus, peer }: &mut Keeping,
     ) {
         let stage_nanos = stage_nanos(durations, ticks_per_micro);
-        let (whole_nanos, mut peer) = (stage_nanos.iter().sum::<u64>(), (None, String::new()));
+        let whole_nanos = stage_nanos.iter().sum::<u64>();
         let replies = self.last_turn.replies[run.first..].iter();
         for left in replies.filter(|left| left.passed == run.passed).take(run.count) {
             let connection = self.conns.get(left.conn);
@@ -220,7 +264,8 @@ impl ReplyRouter {
             let session = connection.map(|connection| &connection.session);
             let sketch = connection.map_or(&[][..], |connection| connection.ring.sketched(left.sketch));
             if peer.0 != Some(left.conn) {
-                peer = (Some(left.conn), session.map(|session| session.peer.to_string()).unwrap_or_default());
+                *peer =
+                    (Some(left.conn), session.map(|session| session.peer.to_string()).unwrap_or_default());
             }
             slow.keep(slow::Record {
                 id,
