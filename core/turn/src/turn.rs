@@ -120,6 +120,8 @@ pub struct Core<O> {
     clock: TurnClock,
     connections: Connections,
     exchange: Exchange,
+    /// The bytes of delivered replies from other cores that still count against their budget.
+    arrived_bytes: usize,
     coordinator: Coordinator,
     /// The flight of the last job, with its connection and whether it only reads, until the coordinator runs.
     job_flight: Option<(u32, (pinion_host::ConnId, bool))>,
@@ -200,6 +202,7 @@ impl<O: Owner> Core<O> {
         cluster.peering.iter_mut().for_each(|peering| peering.links.check_starts(owner.register().cloned()));
         let mut this = Self {
             coordinator: Coordinator::new(link),
+            arrived_bytes: 0,
             job_flight: None,
             notes: notes::Notes::default(),
             unrestricted: pinion_command::acl::Identity::unrestricted(),
@@ -322,6 +325,7 @@ impl<O: Owner> Core<O> {
     pub fn check(&self) {
         self.connections.check();
         self.exchange.check();
+        assert_eq!(self.arrived_bytes, 0, "a turn has kept budget for replies between cores");
         self.observer.stages.check();
     }
 

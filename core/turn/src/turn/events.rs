@@ -11,6 +11,9 @@ use pinion_shard::peer::Frame;
 use super::Core;
 use crate::connection::intake;
 
+/// Replies from other cores return their memory budget in steps of this size, and after the last event of a turn.
+const ARRIVED_BYTES_MAX: usize = 16 << 10;
+
 /// The sender and the packet of an event that brings the changed keys of a sibling core.
 fn changes_in(event: Event, inbox: &Inbox) -> Option<(CoreId, &[u8])> {
     let Event::Message { from, chunk } = event else { return None };
@@ -45,6 +48,7 @@ impl<O: Owner> Core<O> {
                 self.bus().take_peer_packets(outbox);
             }
         }
+        self.report_arrivals();
         if self.live.socket_timestamps && self.clock.tracking {
             self.connections.router.note_arrivals(inbox.arrivals(), received_ticks, &mut self.observer);
         }
@@ -55,6 +59,13 @@ impl<O: Owner> Core<O> {
         self.sender().follow_parked();
         intake::resume_backlog(self);
         self.sender().ask_next_pages();
+    }
+
+    /// Updates the counter that all cores share, once for many short messages.
+    fn report_arrivals(&mut self) {
+        if self.arrived_bytes > 0 {
+            self.connections.router.transit.arrive(std::mem::take(&mut self.arrived_bytes));
+        }
     }
 
     #[inline]
@@ -111,7 +122,10 @@ impl<O: Owner> Core<O> {
             Message::Requests(items) => self.exchange().execute_or_postpone(from, items),
             Message::Replies(items) => {
                 self.exchange().take_sibling_replies(items);
-                self.connections.router.transit.arrive(bytes.len());
+                self.arrived_bytes += bytes.len();
+                if self.arrived_bytes >= ARRIVED_BYTES_MAX {
+                    self.report_arrivals();
+                }
             }
             Message::RequestsOf(guest, items) => self.exchange().execute_or_postpone(guest, items),
             Message::RepliesTo(guest, items) => self.exchange().reply_to_remote(guest, items),
