@@ -4,6 +4,8 @@
 //! not popped. The producer also fills slots beyond `tail`, up to its private `filled`; a flush moves `tail` there.
 #![expect(unsafe_code, reason = "a ring slot is written by one thread and read by another")]
 
+use std::sync::OnceLock;
+
 use super::sync::{Arc, AtomicUsize, Ordering, UnsafeCell};
 
 /// The halves of a ring live on different cache lines, so that the threads do not fight for one.
@@ -16,12 +18,14 @@ struct Shared<T> {
     head: Apart<AtomicUsize>,
     /// Values flushed, moved by the producer alone.
     tail: Apart<AtomicUsize>,
-    slots: Box<[UnsafeCell<Option<T>>]>,
+    /// Allocated by the first push, so that they lie on the producer's NUMA node.
+    slots: OnceLock<Box<[UnsafeCell<Option<T>>]>>,
 }
 
 /// The pushing end.
 pub struct Producer<T> {
     shared: Arc<Shared<T>>,
+    capacity: usize,
     /// Slots filled; at or ahead of `tail`.
     filled: usize,
     tail: usize,
@@ -46,9 +50,9 @@ pub fn ring<T>(slots: usize) -> (Producer<T>, Consumer<T>) {
     let shared = Arc::new(Shared {
         head: Apart(AtomicUsize::new(0)),
         tail: Apart(AtomicUsize::new(0)),
-        slots: (0..slots).map(|_| UnsafeCell::new(None)).collect(),
+        slots: OnceLock::new(),
     });
-    let producer = Producer { shared: shared.clone(), filled: 0, tail: 0, head_seen: 0 };
+    let producer = Producer { shared: shared.clone(), capacity: slots, filled: 0, tail: 0, head_seen: 0 };
     (producer, Consumer { shared, head: 0, tail_seen: 0 })
 }
 
@@ -56,14 +60,15 @@ impl<T> Producer<T> {
     /// Puts `value` into the next slot, unseen by the consumer until [`Producer::flush`]. Gives it back when the ring
     /// is full.
     pub fn push(&mut self, value: T) -> Result<(), T> {
-        let slots = self.shared.slots.len();
-        if self.filled.wrapping_sub(self.head_seen) == slots {
+        if self.filled.wrapping_sub(self.head_seen) == self.capacity {
             self.head_seen = self.shared.head.0.load(Ordering::Acquire);
-            if self.filled.wrapping_sub(self.head_seen) == slots {
+            if self.filled.wrapping_sub(self.head_seen) == self.capacity {
                 return Err(value);
             }
         }
-        let slot = &self.shared.slots[self.filled & (slots - 1)];
+        let slots =
+            self.shared.slots.get_or_init(|| (0..self.capacity).map(|_| UnsafeCell::new(None)).collect());
+        let slot = &slots[self.filled & (slots.len() - 1)];
         // SAFETY: the slot lies in `tail..head + slots`: the consumer reads no slot at or beyond `tail`, and gave this
         // one up before it moved `head`, which was read with acquire. There is one producer (`&mut self`).
         slot.with_mut(|place| unsafe { *place = Some(value) });
@@ -88,7 +93,8 @@ impl<T> Consumer<T> {
         if self.is_empty() {
             return None;
         }
-        let slot = &self.shared.slots[self.head & (self.shared.slots.len() - 1)];
+        let slots = self.shared.slots.get().expect("a value was pushed");
+        let slot = &slots[self.head & (slots.len() - 1)];
         // SAFETY: the slot lies in `head..tail`: the producer wrote it before it moved `tail`, which was read with
         // acquire, and writes it again only after `head` has moved. There is one consumer (`&mut self`).
         let value = slot.with_mut(|place| unsafe { (*place).take() });
