@@ -226,6 +226,7 @@ fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
             time_ms,
             sent: None,
             is_stable: false,
+            is_given_up: false,
         });
         let last = LogIndex(if is_batch { 4 } else { 3 });
         let last = Point { index: last, at: Timestamp(last.0 * 100), time_ms };

@@ -138,7 +138,9 @@ impl Stage {
 
     /// Tells how a replica stands if that is new, and what it has answered.
     fn tell_of(&mut self, id: u64) {
-        let Group { node, machine, .. } = self.group(id);
+        let Some(Group { node, machine, .. }) = self.nodes[id as usize - 1].0.group(FIRST_DATA_GROUP) else {
+            return;
+        };
         let role = match node.leader() {
             _ if node.is_leader() => "leads".to_owned(),
             Some(leader) => format!("follows {}", leader.node().0),
@@ -277,7 +279,8 @@ fn a_change_of_the_configuration_goes_as_written() {
     stage.cut_off = Some(3);
     stage.start();
     stage.node(LEADER).admit(NodeId(4), Some(NodeId(3))).expect("it leads the catalog");
-    stage.until(|stage| stage.group(4).node.is_voter() && stage.group(4).configuration.is_settled());
+    let has_joined = |group: &Group| group.node.is_voter() && group.configuration.is_settled();
+    stage.until(|stage| stage.nodes[3].0.group(FIRST_DATA_GROUP).is_some_and(has_joined));
     stage.assert_golden("configuration");
 }
 
