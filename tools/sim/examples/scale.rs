@@ -17,8 +17,6 @@ use pinion_turn::sim::{Cluster, NodeOptions};
 use pinion_wal::disk::sim::Pattern;
 
 const GROUPS_PER_NODE: usize = 4;
-/// The length of each measurement, in simulated seconds.
-const SECONDS: u64 = 6;
 
 struct Counting(AtomicUsize);
 
@@ -54,6 +52,16 @@ fn is_at_rest(cluster: &Cluster) -> bool {
     cluster.is_whole() && cluster.serves() && cluster.running_cores().all(sleeps)
 }
 
+/// Returns the bytes that were sent, and the simulated seconds.
+fn come_to_rest(cluster: &mut Cluster) -> (u64, u64) {
+    let (mut bytes, mut seconds) = (0, 0);
+    while !is_at_rest(cluster) {
+        assert!(seconds < 600, "the cluster does not come to rest");
+        (bytes, seconds) = (bytes + pass(cluster, 1), seconds + 1);
+    }
+    (bytes, seconds)
+}
+
 fn set(cluster: &mut Cluster, name: &str, value: u64) {
     while cluster.catalog().is_none_or(|catalog| catalog.settings.get(name) != Some(&value)) {
         let core = cluster.node_mut(0).expect("it runs").machine_mut(0).owner_mut();
@@ -65,12 +73,11 @@ fn set(cluster: &mut Cluster, name: &str, value: u64) {
 /// Returns the bytes of an idle second, the further bytes of one join, and the replicas of the new node.
 fn join(cluster: &mut Cluster) -> (u64, u64, usize) {
     let joiner = cluster.join().expect("the size was checked");
-    let joining = pass(cluster, SECONDS);
-    assert!(is_at_rest(cluster), "the join takes longer than the measurement");
-    let idle = pass(cluster, SECONDS);
+    let (joining, seconds) = come_to_rest(cluster);
+    let idle = pass(cluster, seconds);
     let core = cluster.running_cores().nth(joiner).expect("it has joined");
     let replicas = core.statuses(FIRST_DATA_GROUP..GroupId(u32::MAX)).filter(|it| it.votes).count();
-    (idle / SECONDS, joining.saturating_sub(idle), replicas)
+    (idle / seconds, joining.saturating_sub(idle), replicas)
 }
 
 fn measure(nodes: usize) {
@@ -88,11 +95,7 @@ fn measure(nodes: usize) {
     while cluster.count() < nodes - 2 {
         cluster.join();
     }
-    while !is_at_rest(&cluster) {
-        assert!(cluster.now().0 < 600_000_000_000, "the cluster does not come to rest");
-        pass(&mut cluster, 1);
-    }
-    pass(&mut cluster, SECONDS);
+    come_to_rest(&mut cluster);
 
     let (_, filling, moved) = join(&mut cluster);
     // The scheduler would fill the next node only after the measurement.
