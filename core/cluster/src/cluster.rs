@@ -185,7 +185,7 @@ impl Cluster {
                 reached: &reached,
             };
             self.health.observe(
-                peering.led().iter().map(|place| &place.led),
+                peering.led().iter().map(|place| &*place.led),
                 &peering.leaders.clock(),
                 &view,
             );

@@ -17,9 +17,8 @@ use super::peers::links::Links;
 use super::route::Routes;
 
 /// The leader of a data group.
-#[derive(Clone, Copy)]
 pub struct Place {
-    pub led: Led,
+    pub led: Arc<Led>,
     /// The index of the leader's link, if the leader is another node and is reachable.
     pub away: Option<usize>,
 }
@@ -80,7 +79,7 @@ impl Peering {
         }
         led.clear();
         let place_of = links.place_finder();
-        led.extend(all.into_iter().map(|led| Place { led, away: led.by.and_then(&place_of) }));
+        led.extend(all.into_iter().map(|led| Place { away: led.by.and_then(&place_of), led }));
         true
     }
 

@@ -90,7 +90,7 @@ impl std::fmt::Debug for Apply {
 enum Waiting {
     Entry(Committed),
     /// The configuration of the group from this entry on.
-    Configuration(LogIndex, Term, Configuration),
+    Configuration(LogIndex, Term, Box<Configuration>),
     /// An entry that is a step of a hand-over.
     Step(Committed, Box<Step>),
 }
@@ -394,7 +394,7 @@ impl Apply {
         configuration: Configuration,
     ) -> Result<(), Halt> {
         self.follow(index)?;
-        self.submitted.push_back(Waiting::Configuration(index, term, configuration));
+        self.submitted.push_back(Waiting::Configuration(index, term, Box::new(configuration)));
         Ok(())
     }
 
@@ -607,7 +607,7 @@ impl Apply {
                 Some(reading)
             }
             Waiting::Configuration(index, term, configuration) => {
-                self.store.state.configuration = Some(configuration);
+                self.store.state.configuration = Some(*configuration);
                 Some(Reading::new(Committed { index, term, data: Bytes::new(), answer: false }, None))
             }
         }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pinion_command::protocol::card::Card;
 use pinion_command::protocol::endpoint::Endpoint;
@@ -19,8 +19,8 @@ use crate::cluster::route::Routes;
 /// See the module page.
 #[derive(Debug)]
 pub struct Leaders {
-    /// By data group.
-    led: Mutex<BTreeMap<GroupId, Led>>,
+    /// By data group. The views of all cores share the values.
+    led: Mutex<BTreeMap<GroupId, Arc<Led>>>,
     /// Of the timestamp group.
     clock: Mutex<Led>,
     /// Where members are, as they or others said.
@@ -50,7 +50,7 @@ impl Leaders {
     pub fn new(groups: usize) -> Self {
         Self {
             led: Mutex::new(
-                (FIRST_DATA_GROUP.0..).map(|id| (GroupId(id), Led::default())).take(groups).collect_tree(),
+                (FIRST_DATA_GROUP.0..).map(|id| (GroupId(id), Arc::default())).take(groups).collect_tree(),
             ),
             clock: Mutex::default(),
             met: Mutex::default(),
@@ -69,18 +69,18 @@ impl Leaders {
             self.version.fetch_add(1, Ordering::Release);
         }
         if group >= FIRST_DATA_GROUP {
-            self.lock().insert(group, led);
+            self.lock().insert(group, Arc::new(led));
             self.version.fetch_add(1, Ordering::Release);
         }
     }
 
     /// The leader of each group in these routes. Forgets the groups that are retired.
-    pub(crate) fn of(&self, routes: &Routes) -> Vec<Led> {
+    pub(crate) fn of(&self, routes: &Routes) -> Vec<Arc<Led>> {
         let mut led = self.lock();
         if led.len() > routes.all().len() {
             led.retain(|group, _| !routes.is_retired(*group));
         }
-        routes.all().iter().map(|route| led.get(&route.group).copied().unwrap_or_default()).collect()
+        routes.all().iter().map(|route| led.get(&route.group).cloned().unwrap_or_default()).collect()
     }
 
     /// Notes where members are. Of very many the first are forgotten: they are known, or gone.
@@ -142,7 +142,7 @@ impl Leaders {
     /// The leader of each data group, by id.
     #[must_use]
     pub fn all(&self) -> Vec<Led> {
-        self.lock().values().copied().collect()
+        self.lock().values().map(|led| **led).collect()
     }
 
     /// Who leads the timestamp group.
@@ -151,7 +151,7 @@ impl Leaders {
         *self.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Led>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Arc<Led>>> {
         self.led.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
