@@ -7,7 +7,7 @@
 pub mod sketch;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BinaryHeap, VecDeque};
 use std::rc::Rc;
 
 use pinion_command::command::Label;
@@ -119,8 +119,8 @@ pub struct Slow {
     log_max: usize,
     /// Requests that take longer than this stand in the log, in nanoseconds; `None`: none do.
     log_above_nanos: Option<u64>,
-    /// The slowest, by their time; `Rc` since the log may have the same.
-    slowest: BTreeSet<BySlowness>,
+    /// The slowest, with the fastest of them on top. The log may share their records.
+    slowest: BinaryHeap<Reverse<BySlowness>>,
     slowest_max: usize,
     seen: u64,
 }
@@ -156,7 +156,7 @@ impl Slow {
             log: VecDeque::new(),
             log_max: log_max.min(LOG_MAX),
             log_above_nanos: u64::try_from(log_above_micros).ok().map(|micros| micros.saturating_mul(1_000)),
-            slowest: BTreeSet::new(),
+            slowest: BinaryHeap::new(),
             slowest_max: SLOWEST_MAX,
             seen: 0,
         }
@@ -198,7 +198,8 @@ impl Slow {
     }
 
     fn is_among_slowest(&self, nanos: u64) -> bool {
-        self.slowest.len() < self.slowest_max || self.slowest.first().is_some_and(|least| nanos > least.0)
+        self.slowest.len() < self.slowest_max
+            || self.slowest.peek().is_some_and(|Reverse(least)| nanos > least.0)
     }
 
     /// The number of the next record, on core `core` of `cores`.
@@ -218,9 +219,11 @@ impl Slow {
             self.log.push_back(record.clone());
         }
         if self.is_among_slowest(nanos) {
-            self.slowest.insert(BySlowness(nanos, Reverse(id), RecordOf(record)));
-            if self.slowest.len() > self.slowest_max {
-                self.slowest.pop_first();
+            let entry = Reverse(BySlowness(nanos, Reverse(id), RecordOf(record)));
+            if self.slowest.len() < self.slowest_max {
+                self.slowest.push(entry);
+            } else if let Some(mut least) = self.slowest.peek_mut() {
+                *least = entry;
             }
         }
     }
@@ -232,7 +235,9 @@ impl Slow {
 
     /// The slowest, slowest first.
     pub fn slowest(&self) -> impl Iterator<Item = &Record> {
-        self.slowest.iter().rev().map(|entry| &*entry.2.0)
+        let mut sorted = Vec::from_iter(&self.slowest);
+        tiny_sort::unstable::sort(&mut sorted);
+        sorted.into_iter().map(|Reverse(entry)| &*entry.2.0)
     }
 
     /// Forgets the log.

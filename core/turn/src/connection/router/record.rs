@@ -3,6 +3,8 @@
 //! The turn only takes the measurements. The next turn adds them to the histograms and the slow log,
 //! because only then is it known how long the kernel took for the sends.
 
+use std::collections::BTreeMap;
+
 use pinion_host::ConnId;
 use pinion_host::observe::slow::Slow;
 use pinion_host::observe::spikes::Spikes;
@@ -43,6 +45,26 @@ impl Measured {
     }
 }
 
+/// Passes the runs to `record` with their numbers of replies, and combines most of those that are alike.
+///
+/// The batches that one turn sent to one core usually have the same timestamps. Each slot adds up such runs, until a
+/// different run takes it.
+fn add_up<'a>(all: &'a [Measured], mut record: impl FnMut((&'a Measured, u64))) {
+    let (mut sums, mut used) = ([None::<(&Measured, u64)>; SUM_SLOTS], 0_u64);
+    for measured in all {
+        let (slot, count) = (measured.slot(), measured.run.count as u64);
+        used |= 1 << slot;
+        match &mut sums[slot] {
+            Some((first, sum)) if first.is_like(measured) => *sum += count,
+            other => other.replace((measured, count)).into_iter().for_each(&mut record),
+        }
+    }
+    while used != 0 {
+        sums[used.trailing_zeros() as usize].into_iter().for_each(&mut record);
+        used &= used - 1;
+    }
+}
+
 /// The replies of the last turn, until the next turn has recorded them.
 #[derive(Default)]
 pub(super) struct LastTurn {
@@ -61,8 +83,8 @@ pub(super) struct LastTurn {
 struct Keeping {
     /// See [`Slow::surplus`].
     surplus: usize,
-    /// The address that was formatted last. With many groups, one pipeline has many runs.
-    peer: (Option<ConnId>, String),
+    /// The formatted addresses of clients. With many groups, one pipeline has many runs.
+    peers: BTreeMap<ConnId, String>,
 }
 
 /// Where replies that took long are recorded.
@@ -166,26 +188,10 @@ impl ReplyRouter {
     /// behind. On a core with little to do their counters are in no cache, 3 us that a reply need not wait for: the end of its send
     /// brings the next turn.
     pub fn fill_histograms(&mut self, stages: &mut Stages) {
-        // The batches that one turn sent to one core usually have the same timestamps. Each slot adds up such runs.
-        let mut sums = [None::<(&Measured, u64)>; SUM_SLOTS];
-        let mut used = 0_u64;
-        let mut record =
-            |(Measured { run: Run { passed, .. }, trail, end_ticks }, count): (&Measured, u64)| {
-                let durations = stages.record(trail, passed.start_ticks, *end_ticks, count);
-                self.tally.record(passed.label, passed.failed, &durations, count);
-            };
-        for measured in &self.measured {
-            let (slot, count) = (measured.slot(), measured.run.count as u64);
-            used |= 1 << slot;
-            match &mut sums[slot] {
-                Some((first, sum)) if first.is_like(measured) => *sum += count,
-                other => other.replace((measured, count)).into_iter().for_each(&mut record),
-            }
-        }
-        while used != 0 {
-            sums[used.trailing_zeros() as usize].into_iter().for_each(&mut record);
-            used &= used - 1;
-        }
+        add_up(&self.measured, |(Measured { run: Run { passed, .. }, trail, end_ticks }, count)| {
+            let durations = stages.record(trail, passed.start_ticks, *end_ticks, count);
+            self.tally.record(passed.label, passed.failed, &durations, count);
+        });
         self.measured.clear();
     }
 
@@ -199,7 +205,7 @@ impl ReplyRouter {
             if slow.wants(nanos(ticks_max, ticks_per_micro)) && !label.is_rejected() {
                 let keeping = keeping.get_or_insert_with(|| Keeping {
                     surplus: self.log_surplus(slow, ticks_per_micro),
-                    peer: Default::default(),
+                    peers: BTreeMap::new(),
                 });
                 self.keep(
                     run,
@@ -244,7 +250,7 @@ impl ReplyRouter {
         send_ticks: u64,
         ticks_per_micro: u64,
         slow: &mut Slow,
-        Keeping { surplus, peer }: &mut Keeping,
+        Keeping { surplus, peers }: &mut Keeping,
     ) {
         let stage_nanos = stage_nanos(durations, ticks_per_micro);
         let whole_nanos = stage_nanos.iter().sum::<u64>();
@@ -263,10 +269,9 @@ impl ReplyRouter {
             }
             let session = connection.map(|connection| &connection.session);
             let sketch = connection.map_or(&[][..], |connection| connection.ring.sketched(left.sketch));
-            if peer.0 != Some(left.conn) {
-                *peer =
-                    (Some(left.conn), session.map(|session| session.peer.to_string()).unwrap_or_default());
-            }
+            let peer = peers
+                .entry(left.conn)
+                .or_insert_with(|| session.map(|it| it.peer.to_string()).unwrap_or_default());
             slow.keep(slow::Record {
                 id,
                 core: self.core.0,
@@ -275,7 +280,7 @@ impl ReplyRouter {
                 stage_nanos,
                 socket_nanos,
                 sketch: slow::sketch::finish(sketch),
-                peer: peer.1.clone(),
+                peer: peer.clone(),
                 name: session.map(|session| session.client.name.clone()).unwrap_or_default(),
             });
         }
@@ -290,4 +295,39 @@ fn stage_nanos(durations: &[u64; STAGE_COUNT], ticks_per_micro: u64) -> [u64; ST
         let now = nanos(until, ticks_per_micro);
         now - std::mem::replace(&mut before, now)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use pinion_command::command::Label;
+
+    use super::*;
+
+    #[test]
+    fn every_reply_is_counted_once_with_its_own_timestamps() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let key = |it: &Measured| {
+            (*it.trail.marks(), it.run.passed.start_ticks, it.run.passed.failed, it.end_ticks)
+        };
+        for trails in [1, 5, 500] {
+            let all = Vec::from_iter((0..1_000).map(|flight| {
+                let passed =
+                    Passed { start_ticks: rng.u64(..2), flight, label: Label::NONE, failed: rng.bool() };
+                let trail = Trail::from_marks([rng.u64(..trails); _]);
+                Measured {
+                    run: Run { passed, first: 0, count: rng.usize(1..4) },
+                    trail,
+                    end_ticks: rng.u64(..2),
+                }
+            }));
+            let (mut expected, mut found, mut calls) = (BTreeMap::new(), BTreeMap::new(), 0);
+            all.iter().for_each(|it| *expected.entry(key(it)).or_insert(0) += it.run.count as u64);
+            add_up(&all, |(it, count)| {
+                *found.entry(key(it)).or_insert(0) += count;
+                calls += 1;
+            });
+            assert_eq!(found, expected);
+            assert!(calls < all.len());
+        }
+    }
 }
