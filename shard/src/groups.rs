@@ -363,8 +363,9 @@ impl Groups {
             return None;
         }
         let writable = self.env.wal.writable().is_ok();
+        let time_ms = self.env.estimated_time_ms();
         let waits = self.busy().flat_map(|member| {
-            let duty = member.next_duty(self.env.now.mono, self.env.estimated_time_ms()).filter(|_| writable);
+            let duty = member.next_duty(self.env.now.mono, time_ms).filter(|_| writable);
             [member.group.wait_deadline(self.env.options.wait_ms_max), duty]
         });
         // A renewal that was due and did not happen is tried again, not at once for ever.

@@ -485,10 +485,13 @@ impl Node {
     }
 
     /// What there is to do. The entries are in the cache from now on.
+    #[inline]
     pub fn ready(&mut self) -> Option<Ready> {
-        if !self.raw.has_ready() {
-            return None;
-        }
+        self.raw.has_ready().then(|| self.take_ready())
+    }
+
+    #[inline(never)]
+    fn take_ready(&mut self) -> Ready {
         let mut ready = self.raw.ready();
         let number = ready.number();
         let entries = ready.take_entries();
@@ -507,7 +510,7 @@ impl Node {
             cache.set_hard_state(hard_state);
         }
         self.raw.advance_append_async(ready);
-        Some(Ready { number, entries, hard_state: durable, committed, messages, messages_when_stable })
+        Ready { number, entries, hard_state: durable, committed, messages, messages_when_stable }
     }
 
     /// Reports that everything up to Ready `number` is stable.

@@ -44,8 +44,10 @@ impl Groups {
                 progressed = true;
             }
             // No replica will ask for what all of them have.
-            let common = group.node.common();
-            group.node.drop_to(applied.min(common));
+            let unneeded = applied.min(group.node.common());
+            if unneeded > group.node.prev().index {
+                group.node.drop_to(unneeded);
+            }
             if more {
                 // In the next turn: what an entry writes takes time.
                 self.mark(at);

@@ -233,7 +233,9 @@ impl Departure {
                 retries.open_batch(group, flight);
             }
             let mut buffer = spare.take();
-            buffer.reserve(BATCH_BYTES_FIRST);
+            if buffer.capacity() == 0 {
+                buffer = Vec::with_capacity(BATCH_BYTES_FIRST);
+            }
             let builder = BatchBuilder::reuse(buffer).in_keyspace(keyspace).in_epoch(epoch);
             self.push_batch(OpenBatch { group, flight, builder, after: spare.take(), finished: None })
         });
@@ -302,6 +304,15 @@ mod tests {
 
     use super::*;
     use crate::exchange::message::{Item, Message};
+
+    #[test]
+    fn spare_buffers_are_bounded_by_their_capacity() {
+        let mut spare = Spare::default();
+        for (bytes, kept) in [(SPARE_BUFFER_BYTES_MAX, 64), (BATCH_BYTES_FIRST, 300)] {
+            (0..300).for_each(|_| spare.give(Vec::with_capacity(bytes)));
+            assert_eq!((0..300).filter(|_| spare.take().capacity() > 0).count(), kept);
+        }
+    }
 
     #[test]
     fn writes_join_the_last_batch_of_their_group_among_many() {

@@ -206,7 +206,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     }
                 }
                 Item::Batch { group, bytes } => {
-                    self.read_window(&mut window);
+                    if window.len > 0 {
+                        self.read_window(&mut window);
+                    }
                     let batch = BatchBuf::from_bytes(bytes.to_vec()).expect("a sibling core encoded it");
                     self.note_foreign(from, batch.origin().slot, true, begun);
                     self.collector.counters().batches += 1;

@@ -94,7 +94,7 @@ impl Responder {
         }
         let outgoing = &mut self.outgoing[to.core.0 as usize];
         if outgoing.message.is_empty() {
-            outgoing.message.reserve(MESSAGE_BYTES_FIRST);
+            outgoing.message = Vec::with_capacity(MESSAGE_BYTES_FIRST);
             message::begin_replies(&mut outgoing.message);
         }
         if outgoing.answered.last() != Some(&to.slot) {

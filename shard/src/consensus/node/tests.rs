@@ -99,6 +99,17 @@ fn leader_of_three() -> Node {
     node
 }
 
+#[test]
+fn a_proposal_reaches_followers_and_is_refused_during_a_transfer() {
+    let mut node = leader_of_three();
+    node.step(acknowledges(2, node.last().index)).unwrap();
+    drain(&mut node);
+    let index = node.propose(Bytes::from_static(b"x")).unwrap();
+    assert!(said_to(&mut node, 2).iter().any(|it| it.entries.iter().any(|entry| entry.index == index.0)));
+    assert!(node.hand_over(ReplicaId(2)));
+    assert_eq!((node.propose(Bytes::from_static(b"y")), node.last().index), (Err(NotLeader), index));
+}
+
 fn acknowledges(from: u64, index: LogIndex) -> Message {
     let mut message = Message { from, to: 1, term: 1, index: index.0, ..Message::default() };
     message.set_msg_type(MessageType::MsgAppendResponse);

@@ -54,6 +54,7 @@ impl Sweep {
     }
 
     /// When the sweep has something to do.
+    #[inline]
     pub(super) fn next_deadline(&self, group: &Group, now: Mono, time_ms: u64) -> Option<Mono> {
         if self.is_paused {
             return None;
