@@ -86,3 +86,10 @@ fn threads_exchange_many_messages_without_loss() {
     }
     sender.join().expect("the sender ends");
 }
+
+#[test]
+fn a_ring_allocates_no_slots_before_its_first_push() {
+    // No machine has memory for this many.
+    let (mut producer, mut consumer) = ring::<u64>(1 << (usize::BITS - 2));
+    assert!(!producer.flush() && consumer.pop().is_none());
+}

@@ -229,6 +229,16 @@ fn a_core_that_cannot_open_ends_them_all_and_nobody_could_connect() {
     }
 }
 
+/// The kernel places a page on the NUMA node of the CPU that touches it first.
+#[test]
+fn a_core_is_pinned_before_it_allocates_its_machine() {
+    let cpus = Vec::from_iter(pin::available().pop());
+    let (sockets, _) = bind(LOOPBACK, 1).expect("loopback can be bound");
+    let started =
+        Cores::start(Plan::new(cpus.clone(), sockets), |_| Err::<crate::host::Echo, _>(pin::available()));
+    assert!(matches!(started, Err(StartError::Machine(found)) if found == cpus));
+}
+
 #[test]
 fn an_idle_host_is_woken_by_a_client_and_by_the_wish_to_stop() {
     with_echo_on(1, |address, _| {
