@@ -149,7 +149,9 @@
 //! | `removed-member-overlooked` | a group that omits the member list keeps the replica of a removed node |
 //! | `returned-member-uninformed` | a member that was cut off keeps an outdated lasting notice |
 //! | `any-core-asks-for-time` | a stalled core of the oracle's node delays all cores of other nodes |
-//! | `stalled-first-core-ignored` | a core keeps its groups although it can get no timestamps |
+//! | `stalled-sibling-ignored` | a core keeps its groups while another core of its node is stalled |
+//! | `joiner-told-too-early` | a new member gets a notice from a group that owes it a replica |
+//! | `returned-replica-looks-vacant` | a replica that has returned keeps the vote of a vacancy |
 //! | `hung-log-awaited` | a single server does not answer writes while its disk hangs |
 //! | `flushed-replica-stays` | a removed replica keeps its rows if its tables hold the last entry of an idle group |
 //! | `outage-unreported` | a node that cannot serve looks healthy |

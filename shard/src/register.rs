@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use board::Board;
+use pinion_wal::Mono;
 
 use crate::CoreId;
 use crate::clock::Combiner;
@@ -27,6 +28,8 @@ pub struct Register {
     pulses: Mutex<BTreeMap<Pulse, u64>>,
     /// By core: the version of the last list whose new members have copies of all that only this node had.
     copied: Mutex<BTreeMap<CoreId, u64>>,
+    /// The last tick of each core of this node.
+    ticks: Mutex<BTreeMap<CoreId, Mono>>,
     pub(crate) board: Board,
     pub(crate) combiner: Combiner,
     #[doc(hidden)]
@@ -46,6 +49,7 @@ impl Register {
             members: Mutex::new(Arc::new(members)),
             pulses: Mutex::default(),
             copied: Mutex::default(),
+            ticks: Mutex::default(),
             board: Board::default(),
             combiner: Combiner::default(),
             starts: starts::Starts::default(),
@@ -103,6 +107,13 @@ impl Register {
     /// How often a core of another node was heard since it has started.
     pub(crate) fn pulses_of(&self, pulse: Pulse) -> u64 {
         self.pulses.lock().unwrap_or_else(PoisonError::into_inner).get(&pulse).copied().unwrap_or(0)
+    }
+
+    /// Notes a tick of `core`. Returns the last tick of the core that has gone longest without one.
+    pub(crate) fn note_tick(&self, core: CoreId, now: Mono) -> Mono {
+        let mut ticks = self.ticks.lock().unwrap_or_else(PoisonError::into_inner);
+        ticks.insert(core, now);
+        ticks.values().copied().fold(now, Mono::min)
     }
 
     /// Notes that the new members of a list have copies of all groups of `core` that have no other voter.

@@ -10,7 +10,7 @@
 //! | no timestamp is given to two cores (T13) | the parts are disjoint, and an answer is accepted once |
 //! | a node has one request in flight | the next follows its answer, or [`ASK_AGAIN_MS`] |
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pinion_wal::{Mono, planted};
@@ -65,8 +65,8 @@ impl State {
 #[derive(Debug, Default)]
 pub(crate) struct Combiner {
     state: Mutex<State>,
-    /// The time of the oldest call that core 0 has not taken, or 0.
-    called_at: AtomicU64,
+    /// Whether a call waits for core 0.
+    is_called: AtomicBool,
 }
 
 impl Combiner {
@@ -90,17 +90,17 @@ impl Combiner {
     }
 
     /// Asks core 0 for a turn. Returns whether the caller must wake it.
-    pub fn call(&self, now: Mono) -> bool {
-        self.called_at.compare_exchange(0, now.0.max(1), Ordering::AcqRel, Ordering::Acquire).is_ok()
+    pub fn call(&self) -> bool {
+        !self.is_called.swap(true, Ordering::AcqRel)
     }
 
-    pub fn called_at(&self) -> Option<Mono> {
-        Some(Mono(self.called_at.load(Ordering::Acquire))).filter(|at| at.0 > 0)
+    pub fn is_called(&self) -> bool {
+        self.is_called.load(Ordering::Acquire)
     }
 
     /// Core 0 takes a call before it looks at the demands, so it misses none.
     pub fn take_call(&self) -> bool {
-        self.called_at().is_some() && self.called_at.swap(0, Ordering::AcqRel) > 0
+        self.is_called() && self.is_called.swap(false, Ordering::AcqRel)
     }
 
     /// The number and the count of a request that the caller must send now, if one is due. Numbers begin at

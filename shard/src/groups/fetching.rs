@@ -19,10 +19,10 @@ impl Groups {
         let (keeper, env) = (NodeId(self.env.word.keeper()), &mut self.env);
         let (own, was_answered) = (env.layout.node, std::mem::take(&mut env.peers.was_granted_time));
         let (combiner, now, core) = (&env.peers.register.combiner, env.now.mono, CoreId(0));
-        let is_in_flight = wanted > 0 && keeper != own && env.fetched.demand(combiner, env.core, wanted, now);
+        let needs_request =
+            wanted > 0 && keeper != own && !env.fetched.demand(combiner, env.core, wanted, now);
         if env.core != core && !planted::is("any-core-asks-for-time") {
-            // An oracle on this node needs no request, but the call shows whether its core has stalled.
-            if wanted > 0 && !is_in_flight && combiner.call(now) {
+            if needs_request && combiner.call() {
                 env.view.to_wake = env.view.to_wake.max(1);
             }
             return;
@@ -43,7 +43,7 @@ impl Groups {
     /// Whether this core has to ask for the timestamps of a sibling.
     pub(super) fn is_called_for_time(&self) -> bool {
         let peers = &self.env.peers;
-        peers.has_company() && self.env.core == CoreId(0) && peers.register.combiner.called_at().is_some()
+        peers.has_company() && self.env.core == CoreId(0) && peers.register.combiner.is_called()
     }
 
     /// Issues timestamps of this node's oracle. If it has none, it does not answer, and the other node asks again.

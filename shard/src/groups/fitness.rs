@@ -16,8 +16,6 @@ const LEADERLESS_MS_MAX: u64 = 3_000;
 const UNLEASED_MS_MAX: u64 = 2_000;
 /// A disk counts as full or failing for this long after the last sign of it, because a flush that tries again shows none.
 const FULL_MS: u64 = 1_000;
-/// Core 0 counts as stalled if it has ignored a call for timestamps for this long.
-const CALLED_MS_MAX: u64 = 500;
 
 const FULL_DISK: DiskFault = DiskFault {
     name: "full disk",
@@ -97,6 +95,7 @@ pub(super) struct Fitness {
     leaderless_since: Option<Mono>,
     /// When a single server last gave up the requests that waited for its log.
     given_up_at: Mono,
+    has_stalled_sibling: bool,
     oldest_operation: Option<OpId>,
     failures: Option<Failures>,
 }
@@ -191,6 +190,16 @@ impl Groups {
         self.env.disk_stalled_ms = if is_stalled { self.env.disk_stalled_ms + TICK_MS } else { 0 };
     }
 
+    /// Notices a stalled core of this node. Forwarded requests arrive through any core, and timestamps through core 0.
+    fn watch_siblings(&mut self, due: Mono) {
+        let oldest = self.env.peers.register.note_tick(self.env.core, self.env.now.mono);
+        let is_stalled = due >= oldest.plus_millis(self.env.election_ticks as u64 * TICK_MS)
+            && !planted::is("stalled-sibling-ignored");
+        if !std::mem::replace(&mut self.fitness.has_stalled_sibling, is_stalled) && is_stalled {
+            self.wake_all();
+        }
+    }
+
     /// Refuses the requests that wait for this disk in groups that it no longer leads. Their origins retry them.
     fn give_up_requests(&mut self, out: &mut dyn Replies) {
         let is_hung = self.env.is_disk_hung(self.env.now.mono);
@@ -224,6 +233,7 @@ impl Groups {
     /// Updates the judgment in the tick that was `due` then.
     pub(super) fn judge_fitness(&mut self, due: Mono, out: &mut dyn Replies) {
         self.watch_disk();
+        self.watch_siblings(due);
         let now = self.env.now.mono;
         let is_leaderless = self.member(CLOCK_GROUP).is_some_and(|clock| {
             clock.group.led().by.is_none_or(|leader| self.env.peers.unreachable.contains(&leader))
@@ -233,12 +243,9 @@ impl Groups {
             .into_iter()
             .find_map(|(until, fault)| (now < until).then_some(fault))
             .or(self.env.is_disk_hung(due).then_some(HUNG_DISK));
-        let called_at = self.env.peers.register.combiner.called_at();
-        let lacks_time = called_at.is_some_and(|at| due >= at.plus_millis(CALLED_MS_MAX))
-            && !planted::is("stalled-first-core-ignored");
         let handicap = match self.env.peers.unreachable.len() {
             _ if fault.is_some() => Handicap::DISK,
-            _ if lacks_time => Handicap::of_links(usize::MAX),
+            _ if self.fitness.has_stalled_sibling => Handicap::of_links(usize::MAX),
             _ if planted::is("cut-link-ignored") => Handicap::NONE,
             unreachable => Handicap::of_links(unreachable),
         };

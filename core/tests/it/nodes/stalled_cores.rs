@@ -37,17 +37,18 @@ fn a_stall_beside_the_oracle_delays_no_other_node() {
 
 /// O9
 #[test]
-fn a_core_gives_its_groups_away_while_core_0_stands_still() {
-    for ahead in [0, 1] {
+fn a_core_gives_its_groups_away_while_a_sibling_is_stalled() {
+    for [ahead, stalled, entry] in (0..8).map(|bits| [bits & 1, bits >> 1 & 1, bits >> 2]) {
         let (mut cluster, oracle) = six_cores(541);
         let node = (oracle + ahead) % 3;
-        let (client, command) = (cluster.connect((node + 1) % 3, 1), increment_on(&mut cluster, node, 1));
-        cluster.node_mut(node).expect("it runs").pause(0, 6 * MILLIS);
+        let (client, command) =
+            (cluster.connect((node + 1) % 3, entry), increment_on(&mut cluster, node, 1 - stalled));
+        cluster.node_mut(node).expect("it runs").pause(stalled, 6 * MILLIS);
         cluster.run_until(1_000, |_| false);
         assert_eq!(
             answer(&mut cluster, client, &command).unwrap(),
             ":1\r\n",
-            "{ahead} after the oracle's node"
+            "{ahead} after the oracle's node, core {stalled} stalls, the client is on core {entry}"
         );
     }
 }
@@ -57,7 +58,7 @@ fn a_core_gives_its_groups_away_while_core_0_stands_still() {
 fn planted_bugs_are_caught() {
     for (bug, test) in [
         ("any-core-asks-for-time", "a_stall_beside_the_oracle_delays_no_other_node"),
-        ("stalled-first-core-ignored", "a_core_gives_its_groups_away_while_core_0_stands_still"),
+        ("stalled-sibling-ignored", "a_core_gives_its_groups_away_while_a_sibling_is_stalled"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::stalled_cores::{test}")]);
     }
