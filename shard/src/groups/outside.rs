@@ -41,7 +41,14 @@ impl Groups {
         if !group.node.is_leader() {
             return;
         }
-        let uninformed = group.outsiders.uninformed(term, &group.configuration, audience).to_vec();
+        let mut uninformed = group.outsiders.uninformed(term, &group.configuration, audience).to_vec();
+        // A new member may be about to get a replica. A notice would make it ready before that (M5).
+        if let Some(earlier) = &group.earlier_members
+            && self.env.leader_lags(group)
+            && !planted::is("joiner-told-too-early")
+        {
+            uninformed.retain(|member| earlier.replicas.binary_search(member).is_ok());
+        }
         if uninformed.is_empty() {
             return;
         }

@@ -308,6 +308,29 @@ fn a_change_of_members_concerns_only_the_groups_of_that_node() {
     increment_all(&mut cluster, 10, 2);
 }
 
+/// M5: the group cannot log the replacement while its other follower is paused.
+#[test]
+fn a_replacement_is_not_ready_before_it_has_its_replica() {
+    let mut scene = Scene::of(grown(510, 8, 1, 4), Default::default());
+    scene.set(&[("election-timeout", 10_000)]);
+    let cluster = &mut scene.cluster;
+    assert!(pass_until(cluster, 3 * MILLIS, all_sleep));
+    let needed = [CATALOG_GROUP, CLOCK_GROUP].map(|group| nodes_with(cluster, group, |it| it.leads)[0]);
+    let (group, followers) = (FIRST_DATA_GROUP.0..FIRST_DATA_GROUP.0 + 4)
+        .map(|group| (group, nodes_with(cluster, GroupId(group), |it| it.votes && !it.leads)))
+        .find(|(_, followers)| !followers.iter().any(|node| needed.contains(node)))
+        .expect("the followers of some group lead no system group");
+    cluster.node_mut(followers[0]).expect("it runs").pause(0, 8_000);
+    cluster.replace(followers[1]);
+    let knows_leader = |cluster: &Cluster, group| {
+        statuses(cluster, followers[1]).iter().any(|it| it.group == group && it.leader.is_some())
+    };
+    assert!(pass_until(cluster, 5_000, |it| knows_leader(it, CATALOG_GROUP.0)));
+    assert!(!pass_until(cluster, 2_000, |it| knows_leader(it, group)));
+    settle(cluster);
+    assert!(nodes_with(cluster, GroupId(group), |it| it.votes).contains(&followers[1]));
+}
+
 /// The group changes its leader and falls asleep while a member is cut off.
 #[test]
 fn an_unreachable_member_keeps_no_group_awake() {
@@ -337,6 +360,7 @@ fn planted_bugs_are_caught() {
     for (bug, test) in [
         ("members-listed-in-every-group", "a_change_of_members_concerns_only_the_groups_of_that_node"),
         ("removed-member-overlooked", "a_change_of_members_concerns_only_the_groups_of_that_node"),
+        ("joiner-told-too-early", "a_replacement_is_not_ready_before_it_has_its_replica"),
         ("returned-member-uninformed", "an_unreachable_member_keeps_no_group_awake"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::scale::{test}")]);
