@@ -218,6 +218,14 @@ impl Node {
         self.settle(self.raw.raft.election_elapsed == 0);
     }
 
+    /// Replaces the vote `marker` by one for itself, once it is a voter or a learner. It gives no further vote in this term.
+    pub(crate) fn clear_vote_marker(&mut self, marker: u64) {
+        let raft = &mut self.raw.raft;
+        if raft.vote == marker && raft.prs().get(raft.id).is_some() {
+            raft.vote = raft.id;
+        }
+    }
+
     /// Neither leads nor campaigns from now on, until it [restarts](Node::restart). Term, vote and log stay.
     pub fn abstain(&mut self) {
         self.abstains = true;

@@ -36,7 +36,7 @@ use crate::consensus::storage::LogPoint;
 use crate::directory::keys;
 use crate::directory::replay::{Memtables, Stuck, fresh, replay};
 use crate::directory::snapshots::remove_leftovers;
-use crate::directory::vacant::{hollow_boundary, needs_no_tree};
+use crate::directory::vacant::{hollow_boundary, is_vacated, needs_no_tree};
 use crate::group::adoption::last_adoption;
 use crate::group::{Group, Late, Led, Machine, ReplicaState, Rows, Standing};
 use crate::layout::Layout;
@@ -179,7 +179,7 @@ impl Groups {
             || vacancies.ids().next().is_some()
         {
             peers.get_company(now.mono);
-            remove_leftovers(&disk, &ids).await;
+            remove_leftovers(&disk, &layout.groups_on(core)).await;
         }
         let sampling = super::traffic::Sampling::open(&disk, core, layout.cores, &options).await;
         // They are listed again at the next start if this fails.
@@ -441,7 +441,8 @@ impl Opening<'_> {
         let mut apply = Apply::open(tree, &boundary, lanes, self.spawner.clone())
             .map_err(|error| OpenError::State { group: id, error })?;
         self.shares.give(&mut apply);
-        let is_hollow = apply.state().hollow;
+        // A crash may have interrupted the creation of the empty tree of a vacancy.
+        let is_hollow = apply.state().hollow || (lack.is_some() && is_vacated(&found));
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);
         let (standing, lack) = self.recover(id, &mut apply, (&boundary, lack), &found, options).await?;

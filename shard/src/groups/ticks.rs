@@ -5,6 +5,7 @@ use super::{Groups, Member};
 use crate::catalog::Catalog;
 use crate::catalog::settings::{ELECTION_TIMEOUT, Setting};
 use crate::consensus::peer::Rest;
+use crate::directory::vacant::VACATED;
 use crate::limits::{ELECTIONS_PER_TICK_MAX, RANK_PATIENCE_TICKS, TICK_MS};
 use crate::{FIRST_DATA_GROUP, Replies};
 
@@ -50,6 +51,9 @@ impl Groups {
                         at,
                     ));
                     continue;
+                }
+                if !crate::planted::is("returned-replica-looks-vacant") {
+                    group.node.clear_vote_marker(VACATED);
                 }
                 group.node.tick();
                 // Followers with full disks answer heartbeats and take no entries: who waits for these must hear something.

@@ -25,9 +25,8 @@ fn assert_trees_follow_replicas(cluster: &mut Cluster) {
     pass_until(cluster, 5_000, |_| false);
     for node in 0..cluster.count() {
         for status in data_groups(cluster, node) {
-            let prefix = format!("tree-{:08}/", status.group);
-            let has_tree =
-                disk(cluster, node).image().paths().iter().any(|(path, _)| path.starts_with(&prefix));
+            let suffix = format!("-{:08}/", status.group);
+            let has_tree = disk(cluster, node).image().paths().iter().any(|(path, _)| path.contains(&suffix));
             let has_machine = groups(cluster, node).machine(GroupId(status.group)).is_some();
             assert_eq!((has_tree, has_machine), (status.votes, status.votes), "node {node}: {status:?}");
             assert!(status.leader.is_some());
@@ -84,11 +83,11 @@ fn a_replica_leaves_and_returns_across_crashes() {
             cluster.crash(node, PATTERNS[operations % PATTERNS.len()]);
             cluster.disk_mut(node).expect("it is down").halt_after(None);
             cluster.restart(node);
+            assert_eq!(groups(cluster, node).groups_without_rows(), 0, "it takes the tree for lost");
         };
         begin_move(&mut cluster, node, other);
         assert!(cluster.run_until(MILLIS, |cluster| !has_replica(cluster, node)));
         crash(&mut cluster);
-        assert_eq!(groups(&mut cluster, node).groups_in_repair(), 0, "it takes the tree for lost");
         assert_trees_follow_replicas(&mut cluster);
 
         begin_move(&mut cluster, other, node);
@@ -99,6 +98,29 @@ fn a_replica_leaves_and_returns_across_crashes() {
         increment_all(&mut cluster, node, operations + 2);
     }
     assert!(pass_until(&mut cluster, MILLIS, |it| pinion_shard::cluster::agree(it.running_cores())));
+}
+
+#[test]
+fn a_lost_tree_is_noticed_after_its_replica_has_left_and_returned() {
+    let (mut cluster, node, other) = four(525);
+    let leader = nodes_with(&cluster, FIRST_DATA_GROUP, |it| it.leads)[0];
+    // The term stays the same if no other node takes the leadership.
+    (0..4).filter(|it| *it != leader).for_each(|it| groups(&mut cluster, it).set_leading(true, true));
+    for (from, to) in [(node, other), (other, node)] {
+        begin_move(&mut cluster, from, to);
+        assert!(cluster.run_until(MILLIS, |cluster| !has_replica(cluster, from)));
+        assert_trees_follow_replicas(&mut cluster);
+    }
+    groups(&mut cluster, node).flush();
+    pass_until(&mut cluster, 2_000, |_| false);
+    cluster.crash(node, Pattern::Everything);
+    let disk = cluster.disk_mut(node).expect("it is down");
+    let mut image = disk.image().clone();
+    image.remove("tree-00000016");
+    *disk = disk_of(&image);
+    cluster.restart(node);
+    assert_eq!(groups(&mut cluster, node).groups_without_rows(), 1);
+    assert_trees_follow_replicas(&mut cluster);
 }
 
 #[test]
@@ -141,7 +163,11 @@ fn a_replica_that_has_flushed_its_own_removal_is_deleted() {
 
 #[test]
 #[cfg(debug_assertions)]
-fn a_planted_bug_is_caught() {
-    let test = "nodes::vacancies::a_replica_that_has_flushed_its_own_removal_is_deleted";
-    pinion_core::planted::assert_caught("flushed-replica-stays", &[test]);
+fn planted_bugs_are_caught() {
+    for (bug, test) in [
+        ("flushed-replica-stays", "a_replica_that_has_flushed_its_own_removal_is_deleted"),
+        ("returned-replica-looks-vacant", "a_lost_tree_is_noticed_after_its_replica_has_left_and_returned"),
+    ] {
+        pinion_core::planted::assert_caught(bug, &[&format!("nodes::vacancies::{test}")]);
+    }
 }
