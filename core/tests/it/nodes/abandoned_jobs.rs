@@ -79,6 +79,8 @@ fn only_a_complete_move_changes_the_pin() {
 #[test]
 fn a_leader_with_an_old_catalog_does_not_repeat_a_move() {
     let mut scene = scene_of(options(532, 5, 2));
+    // Core 1 would hand the group over after one election timeout.
+    scene.set(&[("election-timeout", 10_000)]);
     scene.wait(4_000);
     let job = scene.begin(&place(17, [1, 3, 4], false));
     while scene.core_of(2, 17).catalog().is_none_or(|catalog| catalog.next_job <= job) {

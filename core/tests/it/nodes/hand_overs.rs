@@ -172,7 +172,7 @@ fn no_write_overtakes_a_displaced_one() {
 #[test]
 fn planted_bugs_of_hand_overs_are_caught() {
     let tests: [(&str, fn()); 6] = [
-        ("write-behind-the-fence", super::ranges::pipelines_keep_their_order_through_hand_overs),
+        ("write-behind-the-fence", no_write_overtakes_a_displaced_one),
         ("flush-marks-left-behind", super::ranges::all_kinds_of_keys_survive_splits_merges_and_restarts),
         ("prepare-left-behind", a_prepared_transaction_is_resolved_before_its_key_moves),
         ("flushes-outlast-a-snapshot", super::flushes::a_flush_does_not_reach_the_rows_that_a_snapshot_adds),

@@ -192,7 +192,7 @@ pub fn all_kinds_of_keys_survive_splits_merges_and_restarts() {
 
 /// O8, S1, S5: a deep pipeline sees no error, keeps its order, and each write applies once.
 #[test]
-pub fn pipelines_keep_their_order_through_hand_overs() {
+fn pipelines_keep_their_order_through_hand_overs() {
     for nodes in [1, 3] {
         let mut scene = scene_of(options(501, nodes, 1));
         let commands = scene
