@@ -118,6 +118,9 @@ class Comparison:
         several = {"Objects": [{"Key": key}, {"Key": other}]} | some(Quiet=True)
         yield rng.choice([("delete_object", {"Key": key}), ("delete_objects", {"Delete": several})])
         listing = some(Prefix=key[: rng.randrange(4)], Delimiter="/", MaxKeys=rng.randrange(1, 6))
+        if listing.get("Prefix") in KEYS and listing.get("MaxKeys") == 1:
+            # MinIO would return only the object of that name, and no further page.
+            listing["MaxKeys"] = 2
         yield rng.choice(["list_objects", "list_objects_v2"]), listing
         yield "list_objects_v2", rng.choice([{"StartAfter": key}, {"Delimiter": "-"}, {"Bucket": "missing"}])
 
