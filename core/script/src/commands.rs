@@ -141,7 +141,7 @@ impl Commands<'_> {
         {
             return Err(CommandError::Text("ERR Write commands are not allowed from read-only scripts."));
         }
-        if let Some(refusal) = self.growth_refusal.filter(|_| spec.has_flag("denyoom")) {
+        if let Some(refusal) = self.growth_refusal.filter(|refusal| refusal.applies_to(spec)) {
             return Err(refusal);
         }
         self.growth_refusal.take_if(|_| spec.has_flag("write"));

@@ -21,15 +21,17 @@ fn start(server: &Server, dir: &Path) -> (Running, Client) {
     (running, Client::connect(("127.0.0.1", server.port), START).expect("it listens"))
 }
 
-/// Sends one command for each key, and returns the last error.
+/// Sends one command for each key, and returns the last error. The key follows the command's name.
 fn for_keys(client: &mut Client, keys: std::ops::Range<usize>, command: &str, last: &[u8]) -> Option<String> {
     let mut error = None;
     for keys in Vec::from_iter(keys).chunks(PIPELINE) {
         for key in keys {
             let value = Vec::from_iter(last.iter().map(|byte| byte.wrapping_add(*key as u8)));
             let name = key.to_string();
-            let words = [command.as_bytes(), name.as_bytes(), if command == "SET" { &value } else { last }];
-            client.push(&words[..2 + usize::from(!last.is_empty())]);
+            let mut words = Vec::from_iter(command.split(' ').map(str::as_bytes));
+            words.insert(1, name.as_bytes());
+            words.extend((!value.is_empty()).then_some(&value[..]));
+            client.push(&words);
         }
         client.flush().expect("it reads");
         for _ in keys {
@@ -42,13 +44,13 @@ fn for_keys(client: &mut Client, keys: std::ops::Range<usize>, command: &str, la
 }
 
 /// Writes keys from `first` on until the server keeps refusing them. Returns the end of their range.
-fn fill(client: &mut Client, first: usize, value_bytes: usize) -> usize {
+fn fill(client: &mut Client, command: &str, first: usize, value_bytes: usize) -> usize {
     let (mut rng, mut next) = (fastrand::Rng::with_seed(first as u64), first);
     loop {
         let value = Vec::from_iter(std::iter::repeat_with(|| rng.u8(..)).take(value_bytes));
         let keys = next..next + PIPELINE * VALUE_BYTES / value_bytes;
         next = keys.end;
-        if for_keys(client, keys, "SET", &value).is_some_and(|text| text.starts_with("NOSPACE")) {
+        if for_keys(client, keys, command, &value).is_some_and(|text| text.starts_with("NOSPACE")) {
             // The first refusal may end when the log has been truncated.
             if within(8, || accepts_writes(client)).is_err() {
                 return next;
@@ -75,15 +77,22 @@ fn a_single_node_frees_its_own_full_disk() {
     let server =
         Server { program, data_dir: disk.path().join("data"), port: free_port().expect("a port"), arguments };
     let (running, mut client) = start(&server, &dir);
-    let end = fill(&mut client, 0, VALUE_BYTES);
+    let end = fill(&mut client, "SET", 0, VALUE_BYTES);
     running.kill().expect("it runs");
 
     let (_running, mut client) = start(&server, &dir);
     within(60, || {
-        accepts_writes(&mut client).err().ok_or_else(|| fill(&mut client, end, VALUE_BYTES).to_string())
+        accepts_writes(&mut client)
+            .err()
+            .ok_or_else(|| fill(&mut client, "SET", end, VALUE_BYTES).to_string())
     })
     .expect("it is full again");
-    for command in [&["EVAL", "return redis.call('SET', 'a', 'b')", "0"][..], &["MSET", "a", "1", "b", "2"]] {
+    for command in [
+        &["EVAL", "return redis.call('SET', 'a', 'b')", "0"][..],
+        &["MSET", "a", "1", "b", "2"],
+        &["EXPIRE", "0", "1000"],
+        &["EVAL", "return redis.call('RENAME', '0', 'a')", "0"],
+    ] {
         let reply =
             client.call(&Vec::from_iter(command.iter().map(|word| word.as_bytes()))).expect("it answers");
         assert!(matches!(&reply, Value::Error(text) if text.starts_with("NOSPACE")), "{reply:?}");
@@ -96,11 +105,10 @@ fn a_single_node_frees_its_own_full_disk() {
         Value::Int(VALUE_BYTES as i64)
     );
 
-    let (first, last) = (10 * end, fill(&mut client, 10 * end, 20 * VALUE_BYTES));
-    assert_eq!(for_keys(&mut client, first..last, "PEXPIRE", b"1000"), None);
+    let last = fill(&mut client, "SETEX 15", 10 * end, 20 * VALUE_BYTES);
     within(120, || accepts_writes(&mut client)).expect("expiry makes room");
 
-    fill(&mut client, last, 20 * VALUE_BYTES);
+    fill(&mut client, "SET", last, 20 * VALUE_BYTES);
     assert_eq!(client.call(&[b"FLUSHALL"]).expect("it answers"), Value::Simple("OK".into()));
     within(120, || accepts_writes(&mut client)).expect("a flush makes room");
     let _ = std::fs::remove_dir_all(&dir);

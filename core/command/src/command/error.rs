@@ -85,6 +85,15 @@ impl CommandError<'_> {
         matches!(self, Self::OutOfMemory | Self::Text(NO_SPACE))
     }
 
+    /// Whether such a refusal applies to a command. On the disk, a new deadline or name takes a copy of a string.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn applies_to(&self, spec: &super::table::Spec) -> bool {
+        const COPYING: [&str; 9] =
+            ["expire", "expireat", "pexpire", "pexpireat", "persist", "getex", "rename", "renamenx", "move"];
+        spec.has_flag("denyoom") || (matches!(self, Self::Text(NO_SPACE)) && COPYING.contains(&spec.name))
+    }
+
     /// Whether only Pinion refuses the request. The client then expects no error, so the rest of its
     /// transaction must not run.
     #[doc(hidden)]

@@ -69,7 +69,7 @@ fn refuse_growth<'a>(
     request: &Request<'a>,
     refusal: CommandError<'a>,
 ) -> Resolved<'a> {
-    let adds = pinion_command::command::find(*request).is_ok_and(|(_, spec)| spec.has_flag("denyoom"));
+    let adds = pinion_command::command::find(*request).is_ok_and(|(_, spec)| refusal.applies_to(spec));
     if adds && !resolved.as_ref().is_err_and(precedes_growth_refusal) { Err(refusal) } else { resolved }
 }
 
@@ -150,8 +150,8 @@ impl<O: Owner> Core<O> {
     pub(super) const fn growth_refusal(&self) -> Option<CommandError<'static>> {
         match (self.account.out_of_memory, self.account.out_of_space) {
             (false, false) => None,
-            (true, _) => Some(CommandError::OutOfMemory),
-            (false, true) => Some(CommandError::NO_SPACE),
+            (true, false) => Some(CommandError::OutOfMemory),
+            (_, true) => Some(CommandError::NO_SPACE),
         }
     }
 
