@@ -46,9 +46,11 @@ export function loadView() {
   const gap = h('span', 'hint');
   const canvas = h('canvas', { role: 'img', ariaLabel: 'Requests by time and slot' });
   const [since, highest, pointed] = [h('span', ''), h('span', ''), h('span', '')];
-  const map = card('Heat map', h('span', 'buttons', gap, nodes, kind, period), h('div', 'heat',
+  const heat = h('div', 'heat',
     h('div', 'axis', ...['slot 0', '4096', '8192', '12288', '16383'].map((text) => h('span', '', text))), canvas,
-    h('div', 'axis', since, pointed, h('span', 'buttons', '0', h('i', 'ramp'), highest), h('span', '', 'now'))));
+    h('div', 'axis', since, pointed, h('span', 'buttons', '0', h('i', 'ramp'), highest), h('span', '', 'now')));
+  heat.hidden = true;
+  const map = card('Heat map', h('span', 'buttons', gap, nodes, kind, period), heat);
 
   const hottest = live(async () => {
     const seconds = Number(period.value);
@@ -63,6 +65,7 @@ export function loadView() {
     const peak = Math.max(...rates.map((bands) => Math.max(...bands)));
     const start = Date.now() - seconds * 1000;
     draw(canvas, rates, peak);
+    heat.hidden = false;
     since.textContent = time(start);
     highest.textContent = `${rate(peak)}/s per ${BAND_SLOTS} slots`;
     canvas.onmouseleave = () => pointed.replaceChildren();
