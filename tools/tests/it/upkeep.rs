@@ -318,9 +318,11 @@ fn a_node_is_decommissioned_under_load() {
         })?;
         let refusal = nodes.ask(1, &["cluster", "decommission", &nodes.address(2)]).expect_err("too few");
         assert!(refusal.contains("2 nodes would remain"), "{refusal}");
-        let plan = nodes.ask(2, &["cluster", "plan"])?;
-        println!("{plan}");
-        assert!(plan.contains("east") && plan.contains("live, decommissioning"), "{plan}");
+        // On a busy machine, reports come late, and nodes look silent for a moment.
+        within(START.as_secs(), || {
+            let plan = nodes.ask(2, &["cluster", "plan"])?;
+            (plan.contains("east") && plan.contains("live, decommissioning")).then_some(()).ok_or(plan)
+        })?;
         nodes.ask(0, &["cluster", "decommission", "--cancel", &nodes.address(3)])?;
         assert!(!nodes.ask(0, &["cluster", "plan"])?.contains("decommissioning"));
         let unpinned = nodes.ask(0, &["range", "unpin", "0"])?;

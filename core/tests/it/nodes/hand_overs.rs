@@ -144,7 +144,7 @@ fn a_replay_of_an_adoption_finds_its_checkpoint() {
     assert_eq!(sorted(&scene.ask(0, &reads)), expected);
 }
 
-/// S1: no other command of the connection makes these wait for each other.
+/// S1, S5: no other command of the connection makes these wait for each other.
 #[test]
 fn no_write_overtakes_a_displaced_one() {
     let mut scene = scene_of(options(514, 3, 1));
