@@ -1,6 +1,6 @@
 //! Splits routes that are large or hot, and merges those that are small.
 //!
-//! No request counts the size of its route. A node measures a route after it has changed a good part of it.
+//! No request counts the size of its route. A node measures a route after it has written a piece to it.
 //! It also measures one route after the other, slowly, which covers what a restart has forgotten.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use super::{KEY, Ordered, Route};
 use crate::codec::encode;
 use crate::store::{Error, Range, Record, Step, millis_of};
 
-/// A *piece* is what one split moves: this many records or bytes. A route splits when it has two pieces.
+/// A *piece* is this many records or bytes. A route splits when it has two pieces.
 pub(super) const PIECE_RECORDS: u32 = 4096;
 const PIECE_BYTES: u32 = 2 << 20;
 /// A route with less than this fraction of a piece is merged into the one before it.
@@ -64,7 +64,7 @@ impl Ordered {
         }
         if due.len() < COUNTED_MAX && counts.steps == HOT_STEPS {
             due.insert(route.start.clone(), std::mem::take(&mut counts.samples));
-        } else if due.len() < COUNTED_MAX && counts.changed >= PIECE_BYTES as usize / 2 {
+        } else if due.len() < COUNTED_MAX && counts.changed >= PIECE_BYTES as usize {
             counts.changed = 0;
             due.entry(route.start.clone()).or_default();
         }
@@ -101,27 +101,18 @@ impl Ordered {
         if let Some(boundary) = self.boundary_for_load(&route, samples).await? {
             return self.split(route, &boundary).await.map(|_| false);
         }
-        let whole = self.piece(b"", None);
-        let (count_max, bytes_max) =
-            (whole.count_max.div_ceil(MERGE_DIVISOR), whole.bytes_max / MERGE_DIVISOR);
-        let small = Range { count_max, bytes_max, ..whole };
-        if small.is_cut(&self.read_in(&route, &small).await?) {
-            return self.shrink(route, b"").await.map(|_| false);
-        }
+        let Some(boundaries) = self.boundaries_for_size(&route, b"").await? else {
+            return self.merge_if_due(&route).await;
+        };
+        self.split_at_all(route, &boundaries).await.map(|_| false)
+    }
+
+    async fn merge_if_due(&self, route: &Route) -> Result<bool, Error> {
         if route.id == 0 || millis_of(self.store.timestamp().await?) < millis_of(route.split_at) + COOLDOWN_MS
         {
             return Ok(false);
         }
-        self.merge(&route).await.map(|()| true)
-    }
-
-    /// The last piece of some names.
-    fn piece(&self, from: &[u8], to: Option<&[u8]>) -> Range {
-        Range {
-            is_reverse: true,
-            bytes_max: PIECE_BYTES,
-            ..Range::new(KEY, from, to, self.piece_records.get())
-        }
+        self.merge(route).await.map(|()| true)
     }
 
     async fn read_in(&self, route: &Route, range: &Range) -> Result<Vec<Record>, Error> {
@@ -137,25 +128,41 @@ impl Ordered {
     ) -> Result<Option<Vec<u8>>, Error> {
         samples.sort();
         let Some(median) = samples.get(samples.len() / 2) else { return Ok(None) };
-        let lower = self.read_in(route, &Range { count_max: 1, ..self.piece(b"", Some(median)) }).await?;
+        let before = Range { is_reverse: true, ..Range::new(KEY, b"", Some(median), 1) };
+        let lower = self.read_in(route, &before).await?;
         let upper = self.read_in(route, &Range::new(KEY, median, None, 1)).await?;
         let boundary = lower.first().zip(upper.first()).map(|(lower, upper)| separator(&lower.0, &upper.0));
         let middle = samples.len() / 4..=samples.len() * 3 / 4;
         Ok(boundary.filter(|boundary| middle.contains(&samples.partition_point(|name| name < boundary))))
     }
 
-    /// Splits pieces off the end of a route, until it has less than two from `from` on.
-    async fn shrink(&self, mut route: Route, from: &[u8]) -> Result<Route, Error> {
+    /// Reads a route from a name on, and divides that part into pieces. The last piece also takes the remainder.
+    /// `None` if the part is small enough for a merge.
+    async fn boundaries_for_size(&self, route: &Route, from: &[u8]) -> Result<Option<Vec<Vec<u8>>>, Error> {
+        let piece = |from: &[u8], divisor: u32| Range {
+            bytes_max: PIECE_BYTES / divisor,
+            ..Range::new(KEY, from, None, self.piece_records.get().div_ceil(divisor))
+        };
+        let (mut range, mut boundaries, mut previous) = (piece(from, 1), Vec::new(), None::<Vec<u8>>);
         loop {
-            let piece = self.piece(from, None);
-            let upper = self.read_in(&route, &piece).await?;
-            let Some((first, _)) = upper.last().filter(|_| piece.is_cut(&upper)) else { return Ok(route) };
-            let lower = self.read_in(&route, &self.piece(from, Some(first))).await?;
-            if !piece.is_cut(&lower) {
-                return Ok(route);
+            let mut records = self.read_in(route, &range).await?;
+            if !range.is_cut(&records) {
+                let is_small = previous.is_none() && !piece(from, MERGE_DIVISOR).is_cut(&records);
+                return Ok((!is_small).then_some(boundaries));
             }
-            [route, _] = self.split_once(&route, &separator(&lower[0].0, first)).await?;
+            boundaries.extend(previous.map(|lower| separator(&lower, &records[0].0)));
+            let (last, _) = records.pop().expect("a piece is not empty");
+            range.from = [&last, &[0][..]].concat();
+            previous = Some(last);
         }
+    }
+
+    /// Splits a route at ascending boundaries, and returns what is left of it. No record moves twice.
+    async fn split_at_all(&self, mut route: Route, boundaries: &[Vec<u8>]) -> Result<Route, Error> {
+        for boundary in boundaries.iter().rev() {
+            [route, _] = self.split_once(&route, boundary).await?;
+        }
+        Ok(route)
     }
 
     /// Splits a route before a name, and returns the routes on both sides of it. A large route is split in
@@ -167,7 +174,8 @@ impl Ordered {
         if *name <= *route.start || !route.end.is_empty() && *name >= *route.end {
             return Err(Error::Conflict);
         }
-        self.split_once(&self.shrink(route, name).await?, name).await
+        let boundaries = self.boundaries_for_size(&route, name).await?.unwrap_or_default();
+        self.split_once(&self.split_at_all(route, &boundaries).await?, name).await
     }
 
     async fn split_once(&self, route: &Route, name: &[u8]) -> Result<[Route; 2], Error> {

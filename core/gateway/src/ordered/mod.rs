@@ -42,7 +42,7 @@ pub struct Ordered {
     /// Routes by their first names. They may be outdated.
     cache: RefCell<BTreeMap<Vec<u8>, Rc<Route>>>,
     usage: RefCell<balance::Usage>,
-    /// The most records that a split moves. A route splits when it has twice as many. Tests lower it.
+    /// The records that a split leaves in a route. A route splits when it has twice as many. Tests lower it.
     pub piece_records: Cell<u32>,
 }
 

@@ -97,6 +97,10 @@ impl<'a> Argument<'a> for Range<'a> {
         Ok(Self { key, from, to, is_reverse, count_max, bytes_max })
     }
 
+    fn skip(input: &mut &'a [u8]) -> Result<(), Malformed> {
+        <((Key<'_>, (&[u8], Option<&[u8]>)), (bool, (u64, u64)))>::skip(input)
+    }
+
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
         (self.key, (self.from, self.to)).visit(each);
     }
@@ -126,6 +130,17 @@ impl<'a> Argument<'a> for Step<'a> {
             5 => Argument::take(input).map(|(key, (name, value))| Self::Append(key, name, value)),
             6 => Argument::take(input).map(|(range, to)| Self::Move(range, to)),
             _ => Err(Malformed),
+        }
+    }
+
+    // It does not hash the keys of the frequent steps.
+    fn skip(input: &mut &'a [u8]) -> Result<(), Malformed> {
+        match input.first() {
+            Some(0) => <(u8, Range<'_>)>::skip(input),
+            Some(1) => <((u8, Range<'_>), (u64, u64))>::skip(input),
+            Some(2) => <((u8, Key<'_>), (&[u8], Option<&[u8]>))>::skip(input),
+            Some(5) => <((u8, Key<'_>), (&[u8], &[u8]))>::skip(input),
+            _ => Self::take(input).map(drop),
         }
     }
 
@@ -171,16 +186,17 @@ async fn read(tx: &mut Tx, range: Range<'_>) -> Done<Vec<u8>> {
         return tx.reserve(records.len()).map(|()| records);
     }
     let mut scan = tx.scan_range(elements, from, to, is_reverse)?;
-    while count < count_max
-        && bytes < bytes_max
-        && let Some((name, value)) = scan.next(tx).await?
-    {
+    let each = &mut |tx: &mut Tx, name: &[u8], value: &[u8]| {
         (count, bytes) = (count + 1, bytes + (name.len() + value.len()) as u64);
-        (name, &value[..]).put(&mut records);
+        (name, value).put(&mut records);
         tx.reserve(name.len() + value.len())?;
         if records.len() > tx.limits().reply_value_bytes_max {
             return Err(Stop::Limit(ReplyError::AnswerTooLong));
         }
+        Ok(count < count_max && bytes < bytes_max)
+    };
+    if count_max > 0 && bytes_max > 0 {
+        Box::pin(scan.visit(tx, each)).await?;
     }
     Ok(records)
 }
@@ -202,11 +218,14 @@ async fn move_records(tx: &mut Tx, range: Range<'_>, to: Key<'_>) -> Done {
 
 async fn execute(tx: &mut Tx, steps: Sequence<'_, Step<'_>>, may_write: bool) -> Done {
     let selected = tx.select(Keyspace::of_database(SYSTEM_DATABASE));
-    tx.reply(Part::Array(
-        steps.iter().filter(|step| matches!(step, Step::Read(_) | Step::Timestamp)).count() as u32,
-    ))?;
-    let at =
-        if steps.iter().any(|step| step.is_stamped()) { tx.own_timestamp().await? } else { Timestamp::ZERO };
+    let (results, is_stamped) = steps.iter().fold((0, false), |(results, is_stamped), step| {
+        (
+            results + u32::from(matches!(step, Step::Read(_) | Step::Timestamp)),
+            is_stamped || step.is_stamped(),
+        )
+    });
+    tx.reply(Part::Array(results))?;
+    let at = if is_stamped { tx.own_timestamp().await? } else { Timestamp::ZERO };
     let stamp = &(!at.0).to_be_bytes()[..];
     for step in steps.iter() {
         tx.pace().await?;
