@@ -1,6 +1,7 @@
 //! Serves a protocol on HTTP/1.1 connections, within limits, to authenticated clients.
 
 use std::convert::Infallible;
+use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use hyper::http::uri::Authority;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout};
 
 use crate::access::Directory;
@@ -27,6 +29,9 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The time for the body of a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// A connection that has ended is closed when its client has sent nothing for this long.
+const LINGER_SILENCE: Duration = Duration::from_secs(2);
+const LINGER_BUFFER_BYTES: usize = 16 << 10;
 /// The size of a [`Pool`], unless the host has one.
 pub const BODIES_BYTES_MAX: usize = 64 << 20;
 
@@ -62,15 +67,27 @@ pub(crate) fn is_loopback(host: &str) -> bool {
 }
 
 /// Answers the requests of one connection until it ends.
-pub(crate) async fn serve_connection<B, F>(stream: Socket, respond: impl Fn(hyper::Request<Incoming>) -> F)
-where
+pub(crate) async fn serve_connection<B, F>(
+    mut stream: Socket,
+    respond: impl Fn(hyper::Request<Incoming>) -> F,
+) where
     B: Body<Error: std::error::Error + Send + Sync> + 'static,
     F: Future<Output = Result<hyper::Response<B>, Infallible>>,
 {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
     // hyper has answered a malformed request already.
-    let _ = builder.serve_connection(TokioIo::new(stream), service_fn(respond)).await;
+    let _ = builder.serve_connection(TokioIo::new(&mut stream), service_fn(respond)).await;
+    let _ = timeout(BODY_TIMEOUT, linger(stream)).await;
+}
+
+/// Discards the rest of a refused body. Closing a socket with unread input resets the connection, and a client
+/// that is still sending then sees a broken pipe instead of the response.
+async fn linger(mut stream: Socket) -> io::Result<()> {
+    stream.shutdown().await?;
+    let mut buffer = vec![0; LINGER_BUFFER_BYTES];
+    while timeout(LINGER_SILENCE, stream.read(&mut buffer)).await?? > 0 {}
+    Ok(())
 }
 
 /// About how much memory a body takes when it is parsed.

@@ -191,6 +191,11 @@ impl Blobs {
         &*self.cluster
     }
 
+    #[cfg(feature = "s3")]
+    pub(crate) fn chunk_memory_bytes(&self) -> usize {
+        self.memory.bytes_max()
+    }
+
     /// The result of `work`, unless it takes too long.
     async fn within<T>(&self, millis: u64, work: impl Future<Output = T>) -> Option<T> {
         match select(pin!(work), self.store.sleep(millis)).await {

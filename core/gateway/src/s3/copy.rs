@@ -68,7 +68,7 @@ impl S3 {
 
     fn hashed<'a>(&self, source: Object, range: Range<u64>, hasher: &'a mut Hasher) -> Result<Content<'a>> {
         check_size(range.end - range.start)?;
-        Ok(self.content(source, range).inspect_ok(|piece| hasher.update(piece)).err_into().boxed_local())
+        Ok(self.content(source, range)?.inspect_ok(|piece| hasher.update(piece)).err_into().boxed_local())
     }
 
     async fn copy_object(&self, request: &Request) -> Result<Xml> {

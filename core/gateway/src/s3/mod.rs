@@ -37,6 +37,7 @@ mod sweep;
 mod tags;
 #[cfg(test)]
 mod tests;
+mod transfers;
 mod write;
 mod xml;
 
@@ -60,6 +61,7 @@ use reply::Reply;
 use request::Request;
 use settings::{CORS, LIFECYCLE, TAGS};
 use tokio::time::Instant;
+use transfers::Transfers;
 
 use crate::access::Directory;
 use crate::blobs::Blobs;
@@ -81,6 +83,7 @@ pub struct S3 {
     directory: Box<dyn Directory>,
     observer: Observer,
     memory: Pool,
+    transfers: Transfers,
     /// When this node's clock was last found not to be behind, by that clock.
     clock_checked_ms: Cell<Option<u64>>,
 }
@@ -113,6 +116,7 @@ impl S3 {
         Rc::new(Self {
             ordered,
             store,
+            transfers: Transfers::new(blobs.chunk_memory_bytes()),
             blobs,
             catalog,
             domains,
@@ -200,7 +204,8 @@ impl S3 {
             let reply = work.await.unwrap_or_else(|fault| Reply::failure(&fault, &id));
             // Without it, a cache would give a page the response to a request that had no origin.
             let mut reply = grant.add_to(reply).header("vary", "Origin");
-            if !source.drain().await {
+            // An overloaded node does not keep the buffers of a connection for the rest of a slow body.
+            if !source.drain(reply.0.status() != hyper::StatusCode::SERVICE_UNAVAILABLE).await {
                 reply = reply.header("connection", "close");
             }
             if is_head {

@@ -74,7 +74,7 @@ impl Source {
 
     /// Discards the rest, because many clients read no response while they send. Returns whether the connection
     /// can be used again. botocore cannot do so after a response that no `100 Continue` has preceded.
-    pub async fn drain(&mut self) -> bool {
+    pub async fn drain(&mut self, may_wait: bool) -> bool {
         let discard = async {
             let mut bytes = 0;
             while bytes <= DRAIN_BYTES_MAX {
@@ -85,7 +85,8 @@ impl Source {
             }
             false
         };
-        !self.is_waiting && within(&self.store, DRAIN_MS, discard).await == Some(true)
+        !self.is_waiting
+            && within(&self.store, if may_wait { DRAIN_MS } else { 0 }, discard).await == Some(true)
     }
 }
 
@@ -237,7 +238,7 @@ impl<'a> Payload<'a> {
             while self.size.unwrap_or(self.received) <= XML_BYTES_MAX as u64 {
                 let Some(data) = self.next().await? else { return Ok((bytes, held)) };
                 // The second half is for what the operation extracts from it.
-                held.grow(2 * data.len()).map_err(Refusal::from)?;
+                held.admit(2 * data.len()).map_err(Refusal::from)?;
                 bytes.extend_from_slice(&data);
             }
             Err(Refusal::TooLarge(XML_BYTES_MAX).into())

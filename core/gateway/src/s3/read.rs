@@ -49,11 +49,12 @@ impl S3 {
     }
 
     /// Streams a range that is within an object.
-    pub(super) fn content(&self, object: Object, range: Range<u64>) -> Pieces {
+    pub(super) fn content(&self, object: Object, range: Range<u64>) -> Result<Pieces> {
         if object.blobs.is_empty() {
             let bytes = Bytes::from(object.inline).slice(range.start as usize..range.end as usize);
-            return stream::iter([Ok(bytes)]).boxed_local();
+            return Ok(stream::iter([Ok(bytes)]).boxed_local());
         }
+        let memory = self.transfers.admit_download(range.end - range.start)?;
         let (blobs, mut spans, mut offset) = (self.blobs.clone(), Vec::new(), 0);
         for blob in object.blobs {
             let span = range.start.saturating_sub(offset)..range.end.saturating_sub(offset).min(blob.size);
@@ -63,10 +64,10 @@ impl S3 {
             }
         }
         let open = move |(blob, span): (Blob, Range<u64>)| {
-            let blobs = blobs.clone();
+            let (blobs, _memory) = (blobs.clone(), &memory);
             async move { blobs.read(&blob, span).await }
         };
-        stream::iter(spans).then(open).try_flatten().boxed_local()
+        Ok(stream::iter(spans).then(open).try_flatten().boxed_local())
     }
 
     pub(super) async fn get_object(&self, request: &Request, has_body: bool) -> Result<Reply> {
@@ -116,7 +117,7 @@ impl S3 {
             return Ok(reply);
         }
         // Until the first piece is here, a failure can still be answered with its own status.
-        let mut rest = self.content(object, range);
+        let mut rest = self.content(object, range)?;
         let first = rest.try_next().await?.unwrap_or_default();
         Ok(reply.body(Body { rest: (length > first.len() as u64).then_some(rest), first }))
     }

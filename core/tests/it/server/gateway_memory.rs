@@ -103,6 +103,15 @@ fn unread_responses_make_a_gateway_refuse_large_reads() {
     assert!((0..1000).any(|_| stall(address, &batch).0 == 200), "the memory does not return");
 }
 
+#[test]
+fn a_client_that_sends_its_whole_body_first_gets_the_refusal() {
+    for (gateway, line, expected) in [("dynamodb", "POST /", 413), ("s3", "PUT /missing/key", 404)] {
+        let scratch = Scratch::new("refused-body");
+        let (_server, address) = start(&scratch, gateway);
+        assert_eq!(stall(address, &request(line, "", &"x".repeat(32 << 20))).0, expected);
+    }
+}
+
 /// O1
 #[test]
 fn stalled_downloads_do_not_keep_out_other_transfers() {
@@ -111,10 +120,29 @@ fn stalled_downloads_do_not_keep_out_other_transfers() {
     let content = "0123456789".repeat(1 << 20);
     ok(address, &request("PUT /data", "", ""));
     ok(address, &request("PUT /data/first", "", &content));
-    let stalled = Vec::from_iter((0..300).map(|_| stall(address, &request("GET /data/first", "", ""))));
+    let stalled = Vec::from_iter((0..200).map(|_| stall(address, &request("GET /data/first", "", ""))));
     assert!(stalled.iter().all(|(status, _)| *status == 200));
     ok(address, &request("PUT /data/inline", "", &content[..8000]));
     ok(address, &request("PUT /data/second", "", &content));
     assert!(ok(address, &request("GET /data/second", "", "")) == content);
     check_peak_of(&server, MEMORY_MIB, "stalled downloads");
+}
+
+/// O1
+#[test]
+fn slow_uploads_beyond_the_memory_are_refused_until_others_end() {
+    let scratch = Scratch::new("stalled-uploads");
+    let (server, address) = start(&scratch, "s3");
+    ok(address, &request("PUT /data", "", ""));
+    let upload = request("PUT /data/key", "", &"x".repeat(1 << 20));
+    let stalled = Vec::from_iter((0..800).map(|_| {
+        let mut stream = TcpStream::connect(address).expect("it listens");
+        stream.write_all(&upload.as_bytes()[..260_000]).expect("it reads");
+        stream
+    }));
+    assert_eq!(stall(address, &upload).0, 503);
+    ok(address, &request("PUT /data/inline", "", "small"));
+    check_peak_of(&server, MEMORY_MIB, "stalled uploads");
+    drop(stalled);
+    assert!((0..1000).any(|_| stall(address, &upload).0 == 200), "the memory does not return");
 }
