@@ -35,6 +35,8 @@ struct World {
     signals: Signals,
     /// Whether the faults are over.
     is_calm: Cell<bool>,
+    /// Whether the background work that runs every few minutes runs 1,000 times as often.
+    shortens_pauses: Cell<bool>,
 }
 
 /// The host of the gateways of one node.
@@ -81,7 +83,7 @@ impl Host for NodeHost {
     }
 
     fn now_ms(&self) -> u64 {
-        1_900_000_000_000 + self.world.scene.borrow().cluster.now().0 / 1_000_000
+        1_700_000_000_000 + self.world.scene.borrow().cluster.now().0 / 1_000_000
     }
 
     fn random(&self) -> [u8; 16] {
@@ -89,7 +91,8 @@ impl Host for NodeHost {
     }
 
     fn sleep(&self, millis: u64) -> LocalBoxFuture<'_, ()> {
-        let end = self.now_ms() + millis;
+        let is_shortened = self.world.shortens_pauses.get() && millis >= 120_000;
+        let end = self.now_ms() + if is_shortened { millis / 1000 } else { millis };
         Box::pin(until(move || (self.now_ms() >= end).then_some(())))
     }
 
@@ -110,6 +113,7 @@ impl World {
             rng: rng.into(),
             signals: Signals::default(),
             is_calm: false.into(),
+            shortens_pauses: false.into(),
         })
     }
 

@@ -1,10 +1,13 @@
 //! The order of a pipeline across groups.
 
 use pinion_command::protocol::resp::reply::Value;
+use pinion_core::node::records::encode;
+use pinion_gateway::store::{Range, Step};
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
 use super::transactions::Scene;
 use super::*;
+use crate::turn::request;
 
 pub fn send(cluster: &mut Cluster, client: ClusterClient, commands: &str) {
     cluster.send(client, &Vec::from_iter(commands.split("; ").flat_map(words)));
@@ -91,6 +94,21 @@ fn strict_order_is_chosen_by_a_connection_or_a_setting() {
     ] {
         assert_eq!(overtakes(setup, "SET $k v"), !is_strict, "{setup}");
     }
+}
+
+#[test]
+fn strict_order_does_not_delay_the_requests_on_a_link_of_a_gateway() {
+    let (mut cluster, client, near, (other, far)) = scene(702);
+    pipeline(&mut cluster, client, "CONFIG SET strict-order yes");
+    let [link, observer] = [0; 2].map(|_| cluster.connect_gateway(0, 0).expect("the node runs"));
+    let command = |step| request(&[b"PINION", b"RECORDS", encode(&[step]).as_operation().bytes()]);
+    cluster.cut(0, other, 400);
+    let puts = [&far, &near].map(|key| command(Step::put(key.as_bytes(), b"", b"new".to_vec())));
+    cluster.send(link, &puts.concat());
+    cluster.run_until(100, |_| false);
+    cluster.send(observer, &command(Step::Read(Range::one(near.as_bytes(), b""))));
+    let found = replies(&mut cluster, observer, 1);
+    assert_eq!(found, [Value::Array(vec![Value::Bulk(Some(b"\0\0\0\0\x03\0\0\0new".to_vec()))])]);
 }
 
 /// The write fails on the plain path, or as a job after 10 pairs.

@@ -1,7 +1,7 @@
-//! S3 objects beside crashes, hand-overs, splits of their routes and a rotation of the encryption key.
+//! S3 objects beside crashes, hand-overs, splits of their routes, lifecycle rules and a rotation of the encryption key.
 
 use bytes::Bytes;
-use futures_util::future::join3;
+use futures_util::future::{Either, join3};
 use http_body_util::{BodyExt as _, Full};
 use pinion_gateway::Server;
 use pinion_gateway::access::Open;
@@ -38,11 +38,11 @@ fn content_of(count: u64) -> Vec<u8> {
     count.to_be_bytes().repeat(if count % 3 == 1 { 1 } else { 1100 })
 }
 
-async fn ask_s3(s3: &Rc<S3>, method: &str, path: &str, if_match: Option<&str>, body: Vec<u8>) -> Answer {
+async fn ask_s3(s3: &Rc<S3>, method: &str, path: &str, header: Option<[&str; 2]>, body: Vec<u8>) -> Answer {
     let mut head = hyper::Request::builder().method(method).uri(format!("/counters/{path}"));
     head = head.header("host", "localhost").header("authorization", "any");
-    if let Some(etag) = if_match {
-        head = head.header("if-match", etag);
+    if let Some([name, value]) = header {
+        head = head.header(name, value);
     }
     let (head, body) =
         s3.handle(head.body(Full::new(Bytes::from(body))).expect("it is valid")).await.into_parts();
@@ -73,7 +73,7 @@ impl Counter {
     async fn increment(&self, s3: &Rc<S3>, path: &str) {
         let Some((count, etag)) = self.read(s3, path).await else { return };
         self.possible.update(|possible| possible + 1);
-        match ask_s3(s3, "PUT", path, Some(&etag), content_of(count + 1)).await.status {
+        match ask_s3(s3, "PUT", path, Some(["if-match", &etag]), content_of(count + 1)).await.status {
             200 => {
                 self.acknowledged.update(|acknowledged| acknowledged + 1);
                 self.seen.update(|seen| seen.max(count + 1));
@@ -170,4 +170,51 @@ fn s3_objects_are_linearizable_and_keep_their_blobs_under_faults() {
         join_all(nodes.iter().zip(&blobs).map(|(s3, blobs)| join(Server::maintain(&**s3), blobs.maintain())));
     drop(world.run(select(Box::pin(work), maintain)));
     assert!(counters.iter().map(|counter| counter.acknowledged.get()).sum::<u64>() > 10, "{counters:?}");
+}
+
+/// A third of the objects has no tag, a third keeps it, and a third is replaced by an object without it.
+#[test]
+fn a_lifecycle_rule_deletes_only_tagged_objects_under_faults() {
+    const OBJECTS: usize = 600;
+    const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status>\
+        <Filter><Tag><Key>old</Key><Value>yes</Value></Tag></Filter>\
+        <Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration></Rule></LifecycleConfiguration>";
+    let (world, network) = (World::new(621), Network::new(3));
+    world.shortens_pauses.set(true);
+    let nodes = [0, 1, 2].map(|node: usize| {
+        let blobs = network.start(node as u64, world.store(node));
+        S3::new(world.store(node), blobs, Vec::new(), Box::new(Open), Box::new(|_, _, _| {}))
+    });
+    nodes.iter().for_each(|s3| s3.ordered.piece_records.set(64));
+    let clock = world.store(0);
+    let insist = async |method: &str, path: &str, header: Option<[&str; 2]>, body: &str| loop {
+        let answer = ask_s3(&nodes[clock.random_below(3) as usize], method, path, header, body.into()).await;
+        if answer.status < 500 {
+            assert_eq!(answer.status, 200, "{method} {path}: {:?}", answer.body);
+            return String::from_utf8_lossy(&answer.body).into_owned();
+        }
+        clock.sleep(50).await;
+    };
+    let create = async |index: usize| {
+        let tag = (!index.is_multiple_of(3)).then_some(["x-amz-tagging", "old=yes"]);
+        insist("PUT", &format!("{index:03}"), tag, "first").await;
+    };
+    let replace = async |index: usize| {
+        clock.sleep(clock.random_below(700)).await;
+        insist("PUT", &format!("{index:03}"), None, "second").await;
+    };
+    let work = async {
+        insist("PUT", "", None, "").await;
+        for first in (0..OBJECTS).step_by(50) {
+            join_all((first..first + 50).map(create)).await;
+        }
+        insist("PUT", "?lifecycle", None, RULES).await;
+        join(world.disturb(), join_all((2..OBJECTS).step_by(3).map(replace))).await;
+        clock.sleep(3000).await;
+        insist("GET", "", None, "").await
+    };
+    let maintain = join_all(nodes.iter().map(|s3| Server::maintain(&**s3)));
+    let Either::Left((listed, _)) = world.run(select(Box::pin(work), maintain)) else { unreachable!() };
+    let keys = Vec::from_iter(listed.split("<Key>").skip(1).map(|rest| rest[..3].parse::<usize>().unwrap()));
+    assert_eq!(keys, Vec::from_iter((0..OBJECTS).filter(|index| index % 3 != 1)));
 }
