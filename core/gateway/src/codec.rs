@@ -12,7 +12,9 @@ pub trait Field: Sized {
 }
 
 pub fn encode(value: &impl Field) -> Vec<u8> {
-    let mut out = vec![VERSION];
+    // Most records fit, and then need one allocation.
+    let mut out = Vec::with_capacity(64);
+    out.push(VERSION);
     value.write(&mut out);
     out
 }

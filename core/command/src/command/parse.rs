@@ -49,7 +49,9 @@ pub fn find<'a>(request: Request<'a>) -> Result<(CommandId, &'static Spec), Comm
         return Ok((id, spec));
     }
     let name = request.arg(1);
-    let found = spec.subcommands.iter().find(|sub| sub.short_name().as_bytes().eq_ignore_ascii_case(name));
+    // The name of a subcommand is that of its command, `|` and its own.
+    let is_named = |sub: &&Spec| sub.name.as_bytes()[spec.name.len() + 1..].eq_ignore_ascii_case(name);
+    let found = spec.subcommands.iter().find(is_named);
     Ok((id, found.ok_or(CommandError::UnknownSubcommand(request))?))
 }
 

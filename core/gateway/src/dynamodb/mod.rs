@@ -175,7 +175,8 @@ impl DynamoDb {
             .header(hyper::header::CONTENT_TYPE, "application/x-amz-json-1.0")
             .header("x-amzn-requestid", format!("{:032X}", u128::from_le_bytes(self.store.random())))
             .body(body.into());
-        let operation = OPERATIONS.iter().find(|&&name| name == target(head)).unwrap_or(&"Unknown");
+        let target = target(head);
+        let operation = OPERATIONS.iter().find(|&&name| name == target).unwrap_or(&"Unknown");
         Response { http: http.expect("the status and the headers are valid"), operation }
     }
 }

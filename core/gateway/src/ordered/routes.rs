@@ -72,7 +72,7 @@ impl Ordered {
     }
 
     pub(super) fn key_of(&self, route: &Route) -> Vec<u8> {
-        format!("{}:route:{}", self.name, route.id).into_bytes()
+        [self.name, ":route:", itoa::Buffer::new().format(route.id)].concat().into_bytes()
     }
 
     pub(super) fn expect_header(&self, route: &Route) -> Step {

@@ -59,7 +59,7 @@ impl Range {
     /// One record. It is read with a point lookup.
     #[must_use]
     pub fn one(key: &[u8], name: &[u8]) -> Self {
-        Self::new(key, name, Some(&[name, &[0]].concat()), 1)
+        Self { to: Some([name, &[0]].concat()), ..Self::new(key, name, None, 1) }
     }
 
     /// At most `count_max` records from `from` up to but excluding `to`, and about 1 MiB.

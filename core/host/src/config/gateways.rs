@@ -35,7 +35,14 @@ pub struct Gateways {
     pub s3_grace_seconds: u64,
 }
 
+pub(super) const THREADS_MAX: u64 = 16;
+
 impl Given {
+    pub(super) fn gateway_threads(&self, cores: usize) -> Result<u64, ConfigError> {
+        let given = self.value("gateway-threads", |text| parse_count(text, 1, THREADS_MAX))?;
+        Ok(given.unwrap_or((cores as u64 / 2).clamp(1, 8)))
+    }
+
     pub(super) fn gateways(&self) -> Result<Gateways, ConfigError> {
         let (access_keys_file, mut ports) = (self.path("access-keys-file")?, Vec::new());
         for (name, setting, is_built) in PROTOCOLS {

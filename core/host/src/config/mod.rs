@@ -454,6 +454,7 @@ impl Given {
         for name in ["table-dirs", "wal-dirs"] {
             shown.push((name, self.value(name, parse_directories)?.unwrap_or_default()));
         }
+        shown.push(("gateway-threads", self.gateway_threads(config.cpus.len())?.to_string()));
         let service = self.value("sentinel-name", parse_name)?.filter(|name| !name.is_empty());
         shown.push(("sentinel-name", service.unwrap_or_else(|| SENTINEL_NAME.to_owned())));
         Ok(Config { shown, ..config })

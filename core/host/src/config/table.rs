@@ -655,6 +655,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("sqs-port", Kind::Count, "N", "none", "Port for SQS clients. 0 picks a free port").within(0, 65_535),
     setting("gateway-bind", Kind::Address, "ADDR", "127.0.0.1", "Address of these ports. Beyond loopback, it needs access-keys-file"),
     setting("gateway-tls", Kind::Bool, "yes|no", "no", "Speak HTTPS on these ports, with the certificate in tls-cert-file"),
+    setting("gateway-threads", Kind::Count, "N", "1 for every 2 cores, up to 8", "Threads of each of the DynamoDB, gRPC and SQS gateways").within(1, super::gateways::THREADS_MAX as i64),
     setting("access-keys-file", Kind::Path, "FILE", "none", "The keys that sign requests, one for each line: KEY_ID SECRET USER. A reload reads it again"),
     setting("s3-domains", Kind::Text, "LIST", "none, localhost only", "Host names under which S3 clients may address a bucket as BUCKET.NAME"),
     setting("s3-peer-port", Kind::Count, "N", "0", "Port on which nodes exchange S3 objects, with the address and TLS of the peer ports. 0 picks a free port").within(0, 65_535),

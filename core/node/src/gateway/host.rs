@@ -14,12 +14,15 @@ use pinion_shard::members::Register;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tokio::sync::Notify;
 
+use super::lanes::Lane;
 use super::link::{Reply, command};
-use super::links::{Call, Lane, Links};
+use super::links::Links;
 use super::records::{decode, encode};
 
 /// The topics that wait to be sent. More are lost.
 const TOPICS_MAX: usize = 10_000;
+/// The random values of one system call. The kernel never returns only a part of 256 bytes.
+const RANDOM_VALUES: usize = 16;
 /// The pause before a lost subscription is made again.
 const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -33,6 +36,8 @@ pub(super) struct CoreHost {
     signals: Signals,
     unsent: RefCell<BTreeSet<Vec<u8>>>,
     has_unsent: Notify,
+    /// Random values that nobody has got yet.
+    random: RefCell<Vec<[u8; 16]>>,
 }
 
 impl CoreHost {
@@ -45,29 +50,25 @@ impl CoreHost {
             signals: Signals::default(),
             unsent: RefCell::default(),
             has_unsent: Notify::new(),
+            random: RefCell::default(),
         }
     }
 
     /// Executes a command with a short reply.
     pub async fn call(&self, words: &[&[u8]]) -> Reply {
-        self.links.call(Call { command: command(words), lane: None, reply_memory: None }).await
+        self.links.call(Lane::Other, command(words), None).await
     }
 
-    /// The lane of a request that has one key and needs no coordinator.
+    /// `None` unless all keys of a request are in one group.
     fn lane_of(&self, steps: &[Step], writes: bool) -> Option<Lane> {
-        let mut only = None;
-        for step in steps {
-            let key = match step {
-                Step::Read(range) | Step::Expect(range, _) => &range.key,
-                Step::Write { key, .. } | Step::Append { key, .. } => key,
-                Step::Timestamp | Step::ExpectTime(_) if writes => continue,
-                _ => return None,
-            };
-            if *only.get_or_insert(key) != key {
-                return None;
-            }
-        }
-        Some(Lane { group: self.group_of(only?)?, writes })
+        let mut keys = steps.iter().flat_map(keys_of).flatten();
+        let first = keys.next()?;
+        let group = self.group_of(first)?;
+        keys.all(|key| key == first || self.group_of(key) == Some(group)).then(|| match writes {
+            true => Lane::Writes(group),
+            false if steps.contains(&Step::Timestamp) => Lane::LockingReads(group),
+            false => Lane::Reads(group),
+        })
     }
 
     /// Publishes the signals of this node. Those of one topic that wait together become one.
@@ -97,6 +98,15 @@ impl CoreHost {
     }
 }
 
+fn keys_of(step: &Step) -> [Option<&Vec<u8>>; 2] {
+    match step {
+        Step::Read(range) | Step::Expect(range, _) => [Some(&range.key), None],
+        Step::Write { key, .. } | Step::Append { key, .. } => [Some(key), None],
+        Step::Move(range, to) => [Some(&range.key), Some(to)],
+        Step::Timestamp | Step::ExpectTime(_) => [None; 2],
+    }
+}
+
 /// The size of the expected records. A command has only their fingerprints.
 fn expected_bytes(steps: &[Step]) -> usize {
     let records =
@@ -111,8 +121,8 @@ impl Host for CoreHost {
             let command = command(&[b"PINION", b"RECORDS", encode(steps).as_operation().bytes()]);
             // Besides the command, the caller holds its steps in up to two forms.
             let _memory = self.pool.overdraw(3 * command.len() + expected_bytes(steps))?;
-            let (lane, reply_memory) = (self.lane_of(steps, writes), (!writes).then(|| self.pool.charge(0)));
-            decode(self.links.call(Call { command, lane, reply_memory }).await, writes)
+            let lane = self.lane_of(steps, writes).unwrap_or_default();
+            decode(self.links.call(lane, command, (!writes).then(|| self.pool.charge(0))).await, writes)
         })
     }
 
@@ -136,9 +146,13 @@ impl Host for CoreHost {
     }
 
     fn random(&self) -> [u8; 16] {
-        let mut bytes = [0; 16];
-        getrandom(&mut bytes, GetRandomFlags::empty()).expect("the kernel gave random bytes at the start");
-        bytes
+        let unused = &mut *self.random.borrow_mut();
+        if unused.is_empty() {
+            unused.resize(RANDOM_VALUES, [0; 16]);
+            getrandom(unused.as_flattened_mut(), GetRandomFlags::empty())
+                .expect("the kernel gave random bytes at the start");
+        }
+        unused.pop().expect("it was just filled")
     }
 
     fn sleep(&self, millis: u64) -> Boxed<'_, ()> {

@@ -19,12 +19,14 @@ pub(super) type Reply = Result<Vec<Vec<u8>>, String>;
 /// Encodes a command.
 pub(super) fn command(words: &[&[u8]]) -> Vec<u8> {
     let mut command = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
-    let header = |command: &mut Vec<u8>, kind: char, len: usize| {
-        io::Write::write_fmt(command, format_args!("{kind}{len}\r\n")).expect("a vector grows");
+    let header = |command: &mut Vec<u8>, kind: u8, len: usize| {
+        command.push(kind);
+        command.extend_from_slice(itoa::Buffer::new().format(len).as_bytes());
+        command.extend_from_slice(b"\r\n");
     };
-    header(&mut command, '*', words.len());
+    header(&mut command, b'*', words.len());
     for word in words {
-        header(&mut command, '$', word.len());
+        header(&mut command, b'$', word.len());
         command.extend_from_slice(word);
         command.extend_from_slice(b"\r\n");
     }

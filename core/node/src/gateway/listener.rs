@@ -1,18 +1,19 @@
-//! Accepts connections on the thread of a gateway, within a limit, and with or without TLS.
+//! Accepts connections for the threads of a gateway, within a limit, and with or without TLS.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
 use pinion_gateway::service::Socket;
 use rustls::ServerConfig;
-use tokio::sync::Semaphore;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_local;
 use tokio_rustls::TlsAcceptor;
 
 use crate::NodeError;
 
-/// The connections of one port. More wait to be accepted.
+/// The connections of a port, for each of its threads. More wait to be accepted.
 const CONNECTIONS_MAX: usize = 1024;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The kernel closes a connection whose client takes nothing of a response for this long.
@@ -29,32 +30,64 @@ pub(super) fn bind(name: &'static str, address: SocketAddr) -> Result<(TcpListen
     bound.map_err(|cause| NodeError::Gateway { name, address, cause })
 }
 
-/// Serves a port for ever. With `tls`, it asks for the current certificate before each handshake.
-pub(super) async fn accept<F: Future<Output = ()>>(
-    listener: TcpListener,
-    tls: Option<impl Fn() -> Option<Arc<ServerConfig>>>,
-    serve: impl Fn(Socket) -> F + Clone + 'static,
-) {
+/// A connection, and its place within the limit.
+type Accepted = (TcpStream, OwnedSemaphorePermit);
+
+/// The connections of a port that one thread serves.
+pub(super) struct Share {
+    connections: UnboundedReceiver<Accepted>,
+    /// One thread accepts for all.
+    port: Option<(TcpListener, Vec<UnboundedSender<Accepted>>)>,
+}
+
+/// Hands the connections of a port to the threads in turn, for ever.
+async fn accept(listener: TcpListener, threads: Vec<UnboundedSender<Accepted>>) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("a new runtime can poll one socket");
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let (places, mut turns) =
+        (Arc::new(Semaphore::new(threads.len() * CONNECTIONS_MAX)), threads.iter().cycle());
     while let Ok(place) = places.clone().acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok(stream) = listener.accept().await.and_then(|(stream, _)| stream.into_std()) else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (serve, tls) = (serve.clone(), tls.as_ref().map(|config| config()));
         let _ = stream.set_nodelay(true);
         let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
         let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, UNREAD_TIMEOUT_MS);
-        spawn_local(async move {
-            let _place = place;
-            let Some(tls) = tls else { return serve(Box::new(stream)).await };
-            if let Some(config) = tls
-                && let Ok(Ok(stream)) =
-                    tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await
-            {
-                serve(Box::new(stream)).await;
-            }
-        });
+        let _ = turns.next().map(|thread| thread.send((stream, place)));
+    }
+}
+
+impl Share {
+    /// Divides a port among some threads. There must be at least one.
+    pub fn divide(listener: TcpListener, threads: usize) -> Vec<Self> {
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..threads).map(|_| unbounded_channel()).unzip();
+        let mut port = Some((listener, senders));
+        receivers.into_iter().map(|connections| Self { connections, port: port.take() }).collect()
+    }
+
+    /// Serves its connections for ever. With `tls`, it asks for the current certificate before each handshake.
+    pub async fn serve<F: Future<Output = ()>>(
+        mut self,
+        tls: Option<impl Fn() -> Option<Arc<ServerConfig>>>,
+        serve: impl Fn(Socket) -> F + Clone + 'static,
+    ) {
+        if let Some((listener, threads)) = self.port {
+            spawn_local(accept(listener, threads));
+        }
+        while let Some((stream, place)) = self.connections.recv().await {
+            let Ok(stream) = tokio::net::TcpStream::from_std(stream) else { continue };
+            let (serve, tls) = (serve.clone(), tls.as_ref().map(|config| config()));
+            spawn_local(async move {
+                let _place = place;
+                let Some(tls) = tls else { return serve(Box::new(stream)).await };
+                if let Some(config) = tls
+                    && let Ok(Ok(stream)) =
+                        tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream))
+                            .await
+                {
+                    serve(Box::new(stream)).await;
+                }
+            });
+        }
     }
 }

@@ -1,5 +1,8 @@
 //! The metrics of the gateways.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
 use pinion_gateway::blobs::Health;
 use pinion_gateway::http::Observer;
 use prometheus_client::metrics::counter::Counter;
@@ -61,15 +64,22 @@ impl Metrics {
     }
 
     pub fn observer(self, gateway: &'static str) -> Observer {
+        // A lookup in a family takes a lock and hashes all labels.
+        let known = RefCell::new(BTreeMap::new());
         Box::new(move |operation, status, duration| {
             let class = match status {
                 ..400 => "2xx",
                 400..500 => "4xx",
                 500.. => "5xx",
             };
-            let [gateway, operation] = [("gateway", gateway), ("operation", operation)];
-            self.responses.get_or_create(&[gateway, operation, ("status", class)]).inc();
-            self.durations.get_or_create(&[gateway, operation]).observe(duration.as_secs_f64());
+            let known = &mut *known.borrow_mut();
+            let (responses, durations) = known.entry((operation, status)).or_insert_with(|| {
+                let [gateway, operation] = [("gateway", gateway), ("operation", operation)];
+                let responses = self.responses.get_or_create_owned(&[gateway, operation, ("status", class)]);
+                (responses, self.durations.get_or_create_owned(&[gateway, operation]))
+            });
+            responses.inc();
+            durations.observe(duration.as_secs_f64());
         })
     }
 }

@@ -1,4 +1,6 @@
-//! Runs the [gateways](pinion_gateway), each on a thread of its own.
+//! Runs the [gateways](pinion_gateway), each on threads of its own.
+//!
+//! The threads of a gateway share only a port, the memory pool and the metrics. Otherwise each acts like another node.
 #![expect(clippy::disallowed_types, reason = "the port of a gateway is no core's")]
 #![cfg_attr(
     not(all(feature = "dynamodb", feature = "grpc", feature = "s3", feature = "sqs")),
@@ -7,6 +9,7 @@
 
 mod directory;
 mod host;
+mod lanes;
 mod link;
 mod links;
 mod listener;
@@ -21,6 +24,7 @@ use std::sync::Arc;
 
 use directory::Accounts;
 use host::CoreHost;
+use listener::Share;
 use metrics::Metrics;
 use objects::ObjectStore;
 use pinion_cluster::cluster::objects::Objects;
@@ -29,6 +33,7 @@ use pinion_command::mesh::publish::Published;
 use pinion_gateway::access::AccessKeys;
 use pinion_gateway::pool::Pool;
 use pinion_gateway::{Server, Store};
+use pinion_host::allocator::keep_recent_blocks;
 use pinion_host::config;
 use pinion_host::config::{Config, Live};
 use pinion_host::host::linux::Siblings;
@@ -142,6 +147,8 @@ impl Gateways {
         say: &mut dyn FnMut(&str),
     ) -> Result<(), NodeError> {
         let Self { listeners, mut object_store, config, access_keys, metrics, pool } = self;
+        let threads =
+            live.newest().shown.get("gateway-threads").and_then(|text| text.parse().ok()).unwrap_or(1);
         let scheme = if config.has_tls { "https" } else { "http" };
         let accounts = Accounts {
             users: users.clone(),
@@ -160,7 +167,10 @@ impl Gateways {
             config,
         };
         for (name, (listener, address)) in listeners {
-            shared.clone().spawn(name, Some(listener), object_store.take_if(|_| name == "s3"))?;
+            // The object files of a node have one owner.
+            for share in Share::divide(listener, if name == "s3" { 1 } else { threads }) {
+                shared.clone().spawn(name, Some(share), object_store.take_if(|_| name == "s3"))?;
+            }
             say(&format!("{name} gateway on {scheme}://{address}"));
         }
         object_store.map_or(Ok(()), |store| shared.spawn("s3", None, Some(store)))
@@ -171,7 +181,7 @@ impl Shared {
     fn spawn(
         self,
         name: &'static str,
-        listener: Option<TcpListener>,
+        listener: Option<Share>,
         objects: Option<ObjectStore>,
     ) -> Result<(), NodeError> {
         let failed = |cause| NodeError::System { what: "cannot start the thread of a gateway", cause };
@@ -181,6 +191,7 @@ impl Shared {
             .build()
             .map_err(failed)?;
         let run = move || {
+            keep_recent_blocks();
             let tasks = LocalSet::new();
             tasks.spawn_local(async move { self.start(name, listener, objects) });
             runtime.block_on(tasks);
@@ -194,7 +205,7 @@ impl Shared {
     }
 
     /// Starts the tasks of a gateway on its thread.
-    fn start(&self, name: &'static str, listener: Option<TcpListener>, objects: Option<ObjectStore>) {
+    fn start(&self, name: &'static str, listener: Option<Share>, objects: Option<ObjectStore>) {
         let host = Rc::new(CoreHost::new(name, self));
         spawn_local(host.clone().send_signals());
         spawn_local(host.clone().receive_signals());
@@ -226,7 +237,7 @@ impl Shared {
     }
 
     /// `protocol` is the name of the HTTP version in a TLS handshake.
-    fn listen(&self, listener: TcpListener, protocol: &'static str, server: Rc<dyn Server>) {
+    fn listen(&self, listener: Share, protocol: &'static str, server: Rc<dyn Server>) {
         let (background, live, has_tls) = (server.clone(), self.live.clone(), self.config.has_tls);
         spawn_local(async move { background.maintain().await });
         let tls = move || {
@@ -234,8 +245,8 @@ impl Shared {
             Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
             Some(config)
         };
-        spawn_local(listener::accept(listener, has_tls.then_some(tls), move |stream| {
-            server.clone().serve(stream, has_tls)
-        }));
+        spawn_local(
+            listener.serve(has_tls.then_some(tls), move |stream| server.clone().serve(stream, has_tls)),
+        );
     }
 }

@@ -35,3 +35,40 @@ fn a_gateway_takes_any_credentials_only_on_loopback_without_a_password() {
     assert_eq!(server.connect().ask(&["CONFIG", "SET", "requirepass", "secret"]), "OK");
     assert!(list_tables(&server, local).0.contains(" 40"));
 }
+
+#[test]
+fn the_threads_of_a_gateway_share_its_connections_and_data() {
+    let (scratch, cpu) = (Scratch::new("gateway-threads"), super::cpus(1).expect("a CPU"));
+    let server = Server::start(&scratch, &["--cores", &cpu, "--sqs-port", "0", "--gateway-threads", "3"]);
+    let (_, rest) = server.said.split_once("sqs gateway on http://").expect("it says where");
+    let address = rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");
+    let ask = |action: &str| {
+        let body = format!("Action={action}");
+        let head = "POST / HTTP/1.1\r\nHost: localhost\r\nAuthorization: any\r\nConnection: close\r\n\
+            Content-Type: application/x-www-form-urlencoded";
+        let (status, text) = get(address, &format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
+        assert!(status.contains(" 200 "), "{status} {text}");
+        text
+    };
+    let writes_by_thread = || {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", server.process_id())).expect("it runs");
+        let read =
+            |task: &std::path::Path, name| std::fs::read_to_string(task.join(name)).unwrap_or_default();
+        let tasks =
+            tasks.map(|task| task.expect("it runs").path()).filter(|task| read(task, "comm") == "sqs\n");
+        let written =
+            |io: String| io.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok());
+        Vec::from_iter(tasks.map(|task| written(read(&task, "io")).expect("the kernel counts writes")))
+    };
+    ask("CreateQueue&QueueName=q");
+    for _ in 0..3 {
+        let received = std::thread::scope(|scope| {
+            let receiver = scope.spawn(|| ask("ReceiveMessage&QueueUrl=q&WaitTimeSeconds=20"));
+            ask("SendMessage&QueueUrl=q&MessageBody=hello");
+            receiver.join().expect("it is answered")
+        });
+        assert!(received.contains("<Body>hello</Body>"), "{received}");
+    }
+    let written = writes_by_thread();
+    assert!(written.len() == 3 && written.iter().all(|bytes| *bytes > 500), "{written:?}");
+}
