@@ -204,6 +204,7 @@ impl AsyncWrite for Masked {
 #[cfg(test)]
 mod tests {
     use futures_util::future::join;
+    use pinion_wal::fuzz::{Rounds, scribble};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_authority_changes_however_damaged_frames_arrive() {
+    fn only_the_authority_changes_however_fuzzed_frames_arrive() {
         run(async {
             // `a:1,[(+` becomes `0B0X$!+`.
             let sample =
@@ -239,10 +240,9 @@ mod tests {
                 masked(&sample, 1).await,
                 frames(b"\x10\x88\xb8\x3b\x53\x39\xec\x32\x7d\x7f\x88\x05\xd0\x7e\x7f\xe7\xf8\xff\x7f")
             );
-            let mut rng = fastrand::Rng::with_seed(1);
-            for _ in 0..1000 {
+            for mut rng in &mut Rounds::new("fuzzed_frames", 1000) {
                 let mut bytes = sample.clone();
-                bytes[rng.usize(PREFACE_BYTES..sample.len())] = rng.u8(..);
+                scribble(&mut bytes[PREFACE_BYTES..], &mut rng);
                 assert_eq!(masked(&bytes, rng.usize(1..20)).await, masked(&bytes, 1000).await, "{bytes:?}");
             }
         });

@@ -1,11 +1,11 @@
 //! JSON documents and Bloom filters: limits, restarts, payloads and random input.
 
-use pinion_wal::fuzz::Rounds;
+use pinion_wal::fuzz::{Rounds, scribble};
 use pinion_wal::seeds;
 use serde_json::json;
 
 use super::interruption::Interruption;
-use super::restore::{ask, text, words};
+use super::restore::{ask, seal, text, words};
 use super::simulated::Simulated;
 use super::wire::{Peer, Value};
 
@@ -201,4 +201,49 @@ fn fuzz_json_commands() {
             before = after;
         }
     }
+}
+
+/// Damaged payloads and chunks are refused, or give a key that can be read, changed and copied.
+#[test]
+fn fuzz_payloads_and_chunks_of_documents_and_filters() {
+    let node = &mut node();
+    assert_eq!(ask(node, r#"json.set d $ {"a":[1,-2.5,"text",null,{"b":true}]}"#), "OK");
+    assert_eq!(ask(node, "bf.reserve f 0.1 4"), "OK");
+    ask(node, &format!("bf.madd f {}", items(0..20)));
+    let payloads = ["dump d", "dump f"].map(|line| node.ask(&words(line)).into_bytes());
+    let mut chunks = vec![(0, Vec::new())];
+    while let Value::Array(reply) = node.ask(&words(&format!("bf.scandump f {}", chunks[chunks.len() - 1].0)))
+        && let [Value::Int(next @ 1..), Value::Bulk(chunk)] = &reply[..]
+    {
+        chunks.push((*next, chunk.clone()));
+    }
+    assert!(chunks.len() > 2, "{chunks:?}");
+    let mut restored = 0;
+    for mut rng in &mut Rounds::new("fuzz_payloads_and_chunks", 300) {
+        ask(node, "del k copy");
+        if let Some(payload) = payloads.get(rng.usize(..3)) {
+            let (mut content, version) =
+                (payload[..payload.len() - 10].to_vec(), payload[payload.len() - 10]);
+            scribble(&mut content, &mut rng);
+            let reply = text(call(node, "restore k 0", &seal(&content, version.into())));
+            assert_eq!(ask(node, "exists k") == "1", reply == "OK", "{reply}");
+        } else {
+            let damaged = rng.usize(1..chunks.len());
+            for (index, (next, mut chunk)) in chunks.iter().cloned().enumerate().skip(1) {
+                if index == damaged {
+                    scribble(&mut chunk, &mut rng);
+                }
+                call(node, &format!("bf.loadchunk k {next}"), &chunk);
+            }
+        }
+        for line in ["json.get k", "json.arrappend k $..* 1", "bf.info k", "bf.madd k a b c", "bf.exists k a"]
+        {
+            node.ask(&words(line));
+        }
+        if let Value::Bulk(copy) = node.ask(&words("dump k")) {
+            assert_eq!(text(call(node, "restore copy 0", &copy)), "OK");
+            restored += 1;
+        }
+    }
+    assert!(restored > 10, "{restored}");
 }

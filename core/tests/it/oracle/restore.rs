@@ -50,7 +50,7 @@ fn unhex(hex: &str) -> Vec<u8> {
 }
 
 /// Adds a version and a checksum.
-fn seal(content: &[u8], version: u16) -> Vec<u8> {
+pub(super) fn seal(content: &[u8], version: u16) -> Vec<u8> {
     let summed = [content, &version.to_le_bytes()].concat();
     [&summed[..], &rdb::crc64(0, &summed).to_le_bytes()].concat()
 }

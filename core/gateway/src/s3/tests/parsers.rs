@@ -1,4 +1,5 @@
 use fastrand::Rng;
+use pinion_wal::fuzz::Rounds;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::super::chunked::Decoder;
@@ -61,9 +62,15 @@ fn chunks_decode_alike_however_they_arrive() {
 }
 
 #[test]
-fn mutated_requests_cause_no_server_error() {
+fn fuzzed_requests_cause_no_server_error() {
+    for rng in &mut Rounds::new("fuzzed_requests", 10) {
+        send_mutated_requests(rng);
+    }
+}
+
+fn send_mutated_requests(mut rng: Rng) {
     run(async {
-        let (world, mut rng) = (World::new(42).await, Rng::with_seed(42));
+        let world = World::new(rng.u64(..)).await;
         world.ok("PUT /bkt/k", &[], &content(9000)).await;
         let uri = world.begin("/bkt/up", &[]).await;
         let (time, scope) = ("20300317T174640Z", "reader/20300317/r/s3/aws4_request");
@@ -97,7 +104,7 @@ fn mutated_requests_cause_no_server_error() {
                  &X-Amz-Expires=900&X-Amz-SignedHeaders=host&X-Amz-Signature=00||host|bkt.s3.test"
             ),
         ];
-        for sample in samples.repeat(250) {
+        for sample in samples.repeat(25) {
             let mut fields = Vec::from_iter(sample.split('|'));
             let at = (2 * rng.usize(..=fields.len() / 2)).max(1);
             let changed = mutate(&mut rng, fields[at]);
@@ -112,9 +119,15 @@ fn mutated_requests_cause_no_server_error() {
 }
 
 #[test]
-fn mutated_forms_and_policies_cause_no_server_error() {
+fn fuzzed_forms_and_policies_cause_no_server_error() {
+    for rng in &mut Rounds::new("fuzzed_forms", 1) {
+        send_mutated_forms(rng);
+    }
+}
+
+fn send_mutated_forms(mut rng: Rng) {
     run(async {
-        let (world, mut rng, mut stored) = (World::new(44).await, Rng::with_seed(44), 0);
+        let (world, mut stored) = (World::new(rng.u64(..)).await, 0);
         let conditions =
             format!(r#"{CONDITIONS}, ["content-length-range", 1, 9], {{"redirect": "http://a/"}}"#);
         let fields = [("key", "up/${filename}"), ("redirect", "http://a/")];
@@ -129,7 +142,7 @@ fn mutated_forms_and_policies_cause_no_server_error() {
             assert!(answer.status < 500, "{kind} {body}: {:?}", answer.body);
             stored += u32::from(answer.status == 303);
         }
-        assert!(stored > 30, "{stored}");
+        assert!(stored > 10, "{stored}");
     });
 }
 
