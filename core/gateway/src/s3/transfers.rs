@@ -1,13 +1,16 @@
 //! Limits the transfers of object files by the memory that each holds while its client is slow.
 
+use futures_util::StreamExt as _;
+
 use super::fault::Result;
 use super::layout::INLINE_BYTES_MAX;
+use super::payload::Content;
 use crate::pool::{Pool, Reservation};
 use crate::service::Refusal;
 
 /// The smallest chunks of a transfer, and the buffers of its connection. These sizes are measured.
-const DOWNLOAD_BYTES: u64 = 144 << 10;
-const UPLOAD_BYTES: u64 = 320 << 10;
+const DOWNLOAD_BYTES: usize = 144 << 10;
+const UPLOAD_BYTES: usize = 320 << 10;
 
 pub struct Transfers(Pool);
 
@@ -18,18 +21,21 @@ impl Transfers {
     }
 
     pub fn admit_download(&self, size: u64) -> Result<Reservation> {
-        self.admit(size.saturating_mul(2).min(DOWNLOAD_BYTES))
-    }
-
-    /// An object that is stored in its record is always admitted.
-    pub fn admit_upload(&self, size: Option<u64>) -> Result<Reservation> {
-        self.admit(match size.unwrap_or(u64::MAX) {
-            size if size <= INLINE_BYTES_MAX as u64 => 0,
-            size => size.saturating_mul(3).min(UPLOAD_BYTES),
-        })
-    }
-
-    fn admit(&self, bytes: u64) -> Result<Reservation> {
+        let bytes = size.saturating_mul(2).min(DOWNLOAD_BYTES as u64);
         Ok(self.0.reserve(bytes as usize).map_err(Refusal::from)?)
+    }
+
+    /// Reserves as the first bytes arrive, and fails if there is no room. An object that is stored in its record needs none.
+    pub fn admit_upload<'a>(&self, content: Content<'a>) -> Content<'a> {
+        let (mut memory, mut size) = (self.0.charge(0), 0_usize);
+        let admit = move |piece: Result<bytes::Bytes>| {
+            size = size.saturating_add(piece.as_ref().map_or(0, bytes::Bytes::len));
+            let missing = size.saturating_mul(3).min(UPLOAD_BYTES) - memory.bytes();
+            if size > INLINE_BYTES_MAX && missing > 0 {
+                memory.grow(missing).map_err(Refusal::from)?;
+            }
+            piece
+        };
+        content.map(admit).boxed_local()
     }
 }

@@ -113,11 +113,10 @@ impl S3 {
 
     pub(super) async fn put_object(&self, request: &Request, mut payload: Payload<'_>) -> Result<Reply> {
         let (headers, tags) = (request.stored_headers()?, self.new_tags(request)?);
-        let _memory = self.transfers.admit_upload(payload.size)?;
         let is_inline = payload.size.is_some_and(|size| size <= INLINE_BYTES_MAX as u64);
         // A blob can be claimed only once, so its commit cannot be tried with a cached id.
         let bucket = if is_inline { None } else { Some(self.prepare(request).await?) };
-        let content = self.receive(payload.stream()).await?;
+        let content = self.receive(self.transfers.admit_upload(payload.stream())).await?;
         let object = Object { tags, ..self.label(content, &payload.hasher, headers) };
         if let Some(bucket) = bucket {
             self.commit(request, bucket, &object, None).await?;

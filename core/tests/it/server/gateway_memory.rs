@@ -21,17 +21,17 @@ fn start(scratch: &Scratch, gateway: &str) -> (Server, SocketAddr) {
     (server, address)
 }
 
-fn request(line: &str, headers: &str, body: &str) -> String {
+pub(super) fn request(line: &str, headers: &str, body: &str) -> String {
     let fixed = "Host: localhost\r\nAuthorization: any\r\nConnection: close";
     format!("{line} HTTP/1.1\r\n{fixed}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len())
 }
 
-fn operation(name: &str, body: &str) -> String {
+pub(super) fn operation(name: &str, body: &str) -> String {
     request("POST /", &format!("X-Amz-Target: DynamoDB_20120810.{name}\r\n"), body)
 }
 
 /// The body of a successful response.
-fn ok(address: SocketAddr, request: &str) -> String {
+pub(super) fn ok(address: SocketAddr, request: &str) -> String {
     let (status, rest) = get(address, request);
     assert!(status.contains(" 200 "), "{status} {rest}");
     rest.split_once("\r\n\r\n").expect("the head ends").1.to_owned()
@@ -47,7 +47,7 @@ fn stall(address: SocketAddr, request: &str) -> (u16, BufReader<TcpStream>) {
     (line[9..12].parse().expect("a status"), stream)
 }
 
-fn create_table(address: SocketAddr) {
+pub(super) fn create_table(address: SocketAddr) {
     let table = json!({
         "TableName": "tab",
         "BillingMode": "PAY_PER_REQUEST",
@@ -120,7 +120,7 @@ fn stalled_downloads_do_not_keep_out_other_transfers() {
     let content = "0123456789".repeat(1 << 20);
     ok(address, &request("PUT /data", "", ""));
     ok(address, &request("PUT /data/first", "", &content));
-    let stalled = Vec::from_iter((0..200).map(|_| stall(address, &request("GET /data/first", "", ""))));
+    let stalled = Vec::from_iter((0..250).map(|_| stall(address, &request("GET /data/first", "", ""))));
     assert!(stalled.iter().all(|(status, _)| *status == 200));
     ok(address, &request("PUT /data/inline", "", &content[..8000]));
     ok(address, &request("PUT /data/second", "", &content));
@@ -135,12 +135,15 @@ fn slow_uploads_beyond_the_memory_are_refused_until_others_end() {
     let (server, address) = start(&scratch, "s3");
     ok(address, &request("PUT /data", "", ""));
     let upload = request("PUT /data/key", "", &"x".repeat(1 << 20));
-    let stalled = Vec::from_iter((0..800).map(|_| {
+    let begin = |_| {
         let mut stream = TcpStream::connect(address).expect("it listens");
-        stream.write_all(&upload.as_bytes()[..260_000]).expect("it reads");
+        stream.write_all(&upload.as_bytes()[..1000]).expect("it reads");
         stream
-    }));
-    assert_eq!(stall(address, &upload).0, 503);
+    };
+    let mut stalled = Vec::from_iter((0..800).map(begin));
+    ok(address, &upload);
+    stalled.iter_mut().for_each(|stream| stream.write_all(&[b'x'; 260_000]).expect("it reads"));
+    assert!((0..1000).any(|_| stall(address, &upload).0 == 503), "none is refused");
     ok(address, &request("PUT /data/inline", "", "small"));
     check_peak_of(&server, MEMORY_MIB, "stalled uploads");
     drop(stalled);
