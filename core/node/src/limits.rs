@@ -1,4 +1,4 @@
-//! Divides the open file limit between client connections and the server's own files.
+//! Divides the open file limit among client connections, the gateways and the server's own files.
 
 use pinion_host::config::Config;
 use pinion_host::observe::logging::NODE;
@@ -6,6 +6,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
 use super::NodeError;
+use super::gateway::descriptors_wanted;
 
 /// Descriptors reserved for logs, tables, rings and peers. A low limit reserves half of itself.
 const OTHER_DESCRIPTORS: u64 = 1024;
@@ -35,11 +36,24 @@ const fn descriptors_for(clients: usize) -> u64 {
     clients as u64 + OTHER_DESCRIPTORS
 }
 
+/// The part of the `possible` connections that the gateways get: at most half.
+pub(super) fn fit_gateways(config: &Config, possible: usize) -> usize {
+    let wanted = descriptors_wanted(config);
+    if wanted > possible / 2 {
+        let needed = descriptors_for(2 * wanted);
+        warn!(
+            target: NODE,
+            "the gateways take fewer connections to fit the open file limit. Raise the hard limit to {needed} or more"
+        );
+    }
+    wanted.min(possible / 2)
+}
+
 /// Lowers `maxclients` to `possible` with a warning, as Redis does.
 pub(super) fn fit_clients(mut config: Config, possible: usize) -> Config {
     let wanted = config.clients.clients_max;
     if wanted > possible {
-        let needed = descriptors_for(wanted);
+        let needed = descriptors_for(wanted + descriptors_wanted(&config));
         warn!(
             target: NODE,
             "maxclients is lowered from {wanted} to {possible} to fit the open file limit. Raise the hard \

@@ -38,7 +38,7 @@ use super::address_book::AddressBook;
 use super::calls::Caller;
 use super::disk_reserve::DiskReserve;
 use super::doors::Entrance;
-use super::limits::fit_clients;
+use super::limits::{fit_clients, fit_gateways};
 use super::served::Served;
 use super::shared_users::{self, SharedUsers};
 use super::watch::watch_with;
@@ -101,7 +101,9 @@ fn serve(
     logs: &Logs,
     say: &mut dyn FnMut(&str),
 ) -> Result<(), NodeError> {
-    let clients_possible = make_room_for(config.clients.clients_max)?;
+    let connections_possible = make_room_for(config.clients.clients_max)?;
+    let gateway_descriptors = fit_gateways(config, connections_possible);
+    let clients_possible = connections_possible - gateway_descriptors;
     let config = &fit_clients(config.clone(), clients_possible);
     let load: Load<'_> = &|| load().map(|config| fit_clients(config, clients_possible));
     let tls =
@@ -118,7 +120,7 @@ fn serve(
         .admin
         .map(|address| Port::bind(address).map_err(|cause| unbound(address, cause)))
         .transpose()?;
-    let mut gateways = super::gateway::Gateways::bind(config)?;
+    let mut gateways = super::gateway::Gateways::bind(config, gateway_descriptors)?;
     // Held until the process is gone: on some ways out, cores that nobody waits for still write.
     let directory = ManuallyDrop::new(Directory::hold(&config.data_dir)?);
     let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();

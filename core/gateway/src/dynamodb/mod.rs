@@ -32,7 +32,6 @@ mod tags;
 mod tests;
 mod tokens;
 mod transact;
-mod turns;
 mod value;
 mod write;
 
@@ -46,11 +45,11 @@ use serde::de::DeserializeOwned;
 use self::catalog::Catalog;
 use self::census::Census;
 use self::error::{Error, Kind, Result, require};
-use self::turns::Turns;
 use self::write::Verb;
 use crate::access::{Caller, Directory, Right};
 use crate::http::{Front, Observer};
 use crate::service::{Refusal, Request, Response, Server, Service};
+use crate::store::Turns;
 use crate::store::{self, LEVEL_2, NEEDS_LEVEL_2, Store};
 
 /// The most JSON objects in a request. Each takes far more memory than text.
@@ -149,7 +148,7 @@ impl DynamoDb {
     #[must_use]
     pub fn new(store: Store) -> Self {
         let (catalog, node) = (Catalog::new(store.clone()), store.random_below(u64::MAX));
-        Self { store, catalog, census: Census::new(), turns: Turns::default(), node }
+        Self { turns: store.turns(), store, catalog, census: Census::new(), node }
     }
 
     /// The names of the tables that the caller may read, in order. It costs one request.

@@ -233,7 +233,8 @@ impl DynamoDb {
             if write.is_blind(table) {
                 return Ok((None, self.write_blindly(table, place, write).await?));
             }
-            let _turn = self.turns.wait(table.id, &place).await;
+            let _turn =
+                self.turns.wait([&table.bucket_key(place.bucket)[..], b"/", &place.name].concat()).await;
             let places = [(table, place)];
             let work = async |transaction: &mut Transaction| {
                 let change =

@@ -26,7 +26,7 @@ use std::rc::Rc;
 use futures_util::future::LocalBoxFuture;
 
 use crate::pool::Pool;
-use crate::store::{Error, Host, Record, Signals, Step, Store};
+use crate::store::{Error, Host, Record, Signals, Step, Store, Turns};
 pub use routes::Route;
 
 /// The key that stands for the keyspace. It takes all steps but [`Step::Move`]. A request that writes may read
@@ -81,6 +81,10 @@ impl Host for Ordered {
 
     fn pool(&self) -> Pool {
         self.store.pool()
+    }
+
+    fn turns(&self) -> Turns {
+        self.store.turns()
     }
 
     fn now_ms(&self) -> u64 {

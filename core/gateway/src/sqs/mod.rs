@@ -41,7 +41,7 @@ use hyper::http::request::Parts;
 use crate::access::Directory;
 use crate::http::{Front, Observer};
 use crate::service::{Refusal, Request, Response, Server, Service};
-use crate::store::Store;
+use crate::store::{Store, Turns};
 use call::{Call, OPERATIONS};
 use fault::Code;
 use partition::Open;
@@ -59,6 +59,7 @@ pub struct Sqs {
     /// The wall time at which that copy was last read.
     observed_ms: Cell<u64>,
     tickets: Cell<u64>,
+    turns: Turns,
 }
 
 /// The gateway as an HTTP server. A caller that wraps the service itself compiles all its operations again.
@@ -73,6 +74,7 @@ impl Sqs {
     #[must_use]
     pub fn new(store: Store) -> Self {
         Self {
+            turns: store.turns(),
             store,
             cache: RefCell::default(),
             cluster_ms: Cell::new(0),

@@ -13,8 +13,6 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use tokio::sync::Mutex;
-
 use super::Sqs;
 use super::attributes::Settings;
 use super::clock::Stamp;
@@ -45,12 +43,20 @@ pub struct Partition {
     pub key: Vec<u8>,
     /// The newest inbox segment that this node has seen, or 0.
     pub segment: Cell<u64>,
-    /// Serializes the requests that change the head.
-    pub head_lock: Mutex<()>,
-    /// Serializes the sends to a FIFO queue.
-    pub send_lock: Mutex<()>,
     /// The last scan that left no visible message: its ticket, and the time of the next timer.
     pub drained: Cell<(u64, u64)>,
+}
+
+impl Partition {
+    /// The name of the turns of the requests that change the head.
+    pub fn head_turn(&self) -> Vec<u8> {
+        [&self.key[..], b"/head"].concat()
+    }
+
+    /// The same for the sends to a FIFO queue.
+    pub fn send_turn(&self) -> Vec<u8> {
+        [&self.key[..], b"/send"].concat()
+    }
 }
 
 impl Open {

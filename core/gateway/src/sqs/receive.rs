@@ -33,7 +33,7 @@ impl Sqs {
         ticket: u64,
     ) -> Result<(Vec<Delivery>, u64)> {
         let local = &open.partitions[partition];
-        let _serial = local.head_lock.lock().await;
+        let _serial = self.turns.wait(local.head_turn()).await;
         let (drained, next_ms) = local.drained.get();
         if drained > ticket && next_ms > self.store.now_ms() && claim.attempt.is_none() {
             return Ok((Vec::new(), next_ms));
@@ -59,7 +59,8 @@ impl Sqs {
         let (mut deliveries, mut failure) = (Vec::new(), None);
         for partition in (first..first + count).map(|index| index % count) {
             // With messages in hand, it does not wait in line for more.
-            let is_busy = !deliveries.is_empty() && open.partitions[partition].head_lock.try_lock().is_err();
+            let is_busy =
+                !deliveries.is_empty() && self.turns.is_taken(&open.partitions[partition].head_turn());
             if is_busy || deliveries.len() == poll.count_max || next_ms[partition] > self.store.now_ms() {
                 continue;
             }

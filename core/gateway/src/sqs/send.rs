@@ -120,7 +120,8 @@ impl Sqs {
     pub(super) async fn send(&self, open: &Open, messages: &[Outgoing<'_>]) -> Result<Vec<Accepted>> {
         let (partition, mut is_blind) = (self.any_partition(open), true);
         let local = &open.partitions[partition];
-        let _serial = if open.settings.is_fifo { Some(local.send_lock.lock().await) } else { None };
+        let _serial =
+            if open.settings.is_fifo { Some(self.turns.wait(local.send_turn()).await) } else { None };
         let attempt = async || {
             let (edit, accepted) =
                 self.enqueue(open, partition, messages, std::mem::take(&mut is_blind)).await?;

@@ -74,7 +74,11 @@ impl Sqs {
     ) -> Result<Vec<Result<()>>> {
         // A delete from a standard queue leaves the head alone, so it needs no turn.
         let needs_head = open.settings.is_fifo || actions.iter().any(|(_, action)| *action != Action::Delete);
-        let _serial = if needs_head { Some(open.partitions[partition].head_lock.lock().await) } else { None };
+        let _serial = if needs_head {
+            Some(self.turns.wait(open.partitions[partition].head_turn()).await)
+        } else {
+            None
+        };
         let names: Vec<_> = actions.iter().map(|(receipt, _)| by_id(UNIT, receipt.unit)).collect();
         let attempt = async || {
             let (mut edit, found) = Edit::begin(self, open, partition, &names).await?;

@@ -100,7 +100,7 @@ impl Sqs {
     async fn sweep(&self, open: &Open) -> Result<()> {
         for (partition, local) in open.partitions.iter().enumerate() {
             let step = async || {
-                let _serial = local.head_lock.lock().await;
+                let _serial = self.turns.wait(local.head_turn()).await;
                 self.claim(open, partition, Claim::default()).await
             };
             // It stops when it has caught up, and does not follow a trickle for ever.

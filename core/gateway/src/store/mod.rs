@@ -8,6 +8,7 @@
 
 mod signals;
 mod transaction;
+mod turns;
 
 use std::rc::Rc;
 
@@ -16,6 +17,8 @@ use futures_util::future::LocalBoxFuture;
 use crate::pool::{Exhausted, Pool};
 pub use signals::{Signals, Watch};
 pub use transaction::Transaction;
+#[doc(hidden)]
+pub use turns::{Turn, Turns};
 
 /// The longest key.
 pub const KEY_BYTES_MAX: usize = 1 << 10;
@@ -254,6 +257,12 @@ pub trait Host {
     /// The memory for requests, responses and transfers. By default, each caller gets a pool of its own.
     fn pool(&self) -> Pool {
         Pool::new(crate::http::BODIES_BYTES_MAX)
+    }
+
+    /// The queues of this node's transactions. By default, each caller gets its own.
+    #[doc(hidden)]
+    fn turns(&self) -> Turns {
+        Turns::default()
     }
 
     /// The Raft group that owns a key, as far as this node knows.

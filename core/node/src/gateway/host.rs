@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pinion_gateway::pool::Pool;
-use pinion_gateway::store::{Error, Host, Record, Signals, Step};
+use pinion_gateway::store::{Error, Host, Record, Signals, Step, Turns};
 use pinion_shard::Key;
 use pinion_shard::members::Register;
 use rustix::rand::{GetRandomFlags, getrandom};
@@ -32,6 +32,7 @@ pub(super) struct CoreHost {
     links: Rc<Links>,
     register: Arc<Register>,
     pool: Pool,
+    turns: Turns,
     channel: String,
     signals: Signals,
     unsent: RefCell<BTreeSet<Vec<u8>>>,
@@ -43,9 +44,10 @@ pub(super) struct CoreHost {
 impl CoreHost {
     pub fn new(name: &str, shared: &super::Shared) -> Self {
         Self {
-            links: Links::start(shared.cores.clone(), shared.live.clone()),
+            links: Links::start(shared.cores.clone(), shared.live.clone(), shared.quota.links),
             register: shared.register.clone(),
             pool: shared.pool.clone(),
+            turns: shared.turns.clone(),
             channel: format!("__gateway__:{name}"),
             signals: Signals::default(),
             unsent: RefCell::default(),
@@ -56,13 +58,13 @@ impl CoreHost {
 
     /// Executes a command with a short reply.
     pub async fn call(&self, words: &[&[u8]]) -> Reply {
-        self.links.call(Lane::Other, command(words), None).await
+        self.links.call(Lane::Keyless, command(words), None).await
     }
 
-    /// `None` unless all keys of a request are in one group.
+    /// `None` if the keys of a request are in several groups, or in an unknown one.
     fn lane_of(&self, steps: &[Step], writes: bool) -> Option<Lane> {
         let mut keys = steps.iter().flat_map(keys_of).flatten();
-        let first = keys.next()?;
+        let Some(first) = keys.next() else { return Some(Lane::Keyless) };
         let group = self.group_of(first)?;
         keys.all(|key| key == first || self.group_of(key) == Some(group)).then(|| match writes {
             true => Lane::Writes(group),
@@ -134,6 +136,10 @@ impl Host for CoreHost {
 
     fn pool(&self) -> Pool {
         self.pool.clone()
+    }
+
+    fn turns(&self) -> Turns {
+        self.turns.clone()
     }
 
     fn feature_level(&self) -> u16 {

@@ -1,7 +1,7 @@
 //! Decides which of the waiting commands of a gateway are sent next, and which of them share a link.
 //!
 //! A link answers in order, so only commands of one [`Lane`] share one. A lane may take another link while it holds
-//! fewer than are free. So groups that do not answer always leave links for the others.
+//! fewer than are free. So one lane gets at most half of the links, and a few groups that do not answer leave some for the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -11,8 +11,6 @@ use tokio::sync::oneshot;
 
 use super::link::Reply;
 
-/// The batches of one gateway that are under way at a time. One lane gets at most half of them.
-const LINKS_MAX: usize = 256;
 /// A batch is chosen from this many of the oldest calls of its lane.
 const WINDOW: usize = 64;
 /// A longer command is sent alone. So a batch fits into the buffer of a socket.
@@ -21,9 +19,11 @@ const SHARED_BYTES_MAX: usize = 2 << 10;
 /// Commands that wait for the same things.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
-    /// Several groups or none. Each command gets a link of its own.
+    /// Several groups. Each command gets a link of its own.
     #[default]
     Other,
+    /// Timestamps and signals. Each gets a link of its own.
+    Keyless,
     /// Reads that take locks in a group. Each gets a link of its own.
     LockingReads(u64),
     Reads(u64),
@@ -46,6 +46,7 @@ pub(super) struct Lanes {
     /// The links that each lane holds, and their sum.
     held: BTreeMap<Lane, usize>,
     held_sum: usize,
+    links_max: usize,
 }
 
 /// Takes the oldest call whose caller still waits, and those that may share its link.
@@ -69,6 +70,15 @@ fn take_calls(lane: Lane, calls: &mut VecDeque<Call>) -> Vec<Call> {
 }
 
 impl Lanes {
+    pub fn new(links_max: usize) -> Self {
+        Self { links_max, ..Self::default() }
+    }
+
+    /// Whether a batch of writes is under way.
+    pub fn is_writing(&self) -> bool {
+        self.held.range(Lane::Writes(0)..).next().is_some()
+    }
+
     pub fn push(&mut self, lane: Lane, call: Call) {
         let calls = self.waiting.entry(lane).or_default();
         if calls.len() == calls.capacity() {
@@ -85,7 +95,7 @@ impl Lanes {
             let lane = later
                 .chain(self.waiting.range(..=self.last))
                 .map(|(lane, _)| *lane)
-                .find(|lane| self.held.get(lane).unwrap_or(&0) + self.held_sum < LINKS_MAX)?;
+                .find(|lane| self.held.get(lane).unwrap_or(&0) + self.held_sum < self.links_max)?;
             let calls = self.waiting.get_mut(&lane).expect("it was just found");
             let batch = take_calls(lane, calls);
             if calls.is_empty() {
@@ -112,6 +122,8 @@ impl Lanes {
 mod tests {
     use super::*;
 
+    const LINKS_MAX: usize = 256;
+
     fn push(lanes: &mut Lanes, lane: Lane, len: usize) -> oneshot::Receiver<Reply> {
         let (caller, receiver) = oneshot::channel();
         lanes.push(lane, Call { command: vec![0; len], reply_memory: None, caller });
@@ -133,7 +145,7 @@ mod tests {
             (read, 8),
             (Lane::Reads(3), 7),
         ];
-        let mut lanes = Lanes::default();
+        let mut lanes = Lanes::new(LINKS_MAX);
         let mut callers = Vec::from_iter(calls.map(|(lane, len)| (len, push(&mut lanes, lane, len))));
         callers.retain(|(len, _)| ![1, 7].contains(len));
         let lengths =
@@ -144,7 +156,7 @@ mod tests {
 
     #[test]
     fn groups_that_do_not_answer_leave_links_for_the_others() {
-        let (mut lanes, mut callers) = (Lanes::default(), Vec::new());
+        let (mut lanes, mut callers) = (Lanes::new(LINKS_MAX), Vec::new());
         for index in 0..8000 {
             callers.push(push(&mut lanes, Lane::Writes(index % 20), 1));
             while lanes.take_batch().is_some() {}

@@ -10,10 +10,13 @@ use pinion_gateway::pool::Reservation;
 use pinion_host::config::Live;
 use pinion_host::host::linux::Siblings;
 use tokio::sync::{Notify, oneshot};
-use tokio::task::spawn_local;
+use tokio::task::{spawn_local, yield_now};
 
 use super::lanes::{Call, Lane, Lanes};
 use super::link::{Link, Reply};
+
+/// While writes are under way, the thread polls its clients this often for more calls before it sends any.
+const GATHERING_POLLS: usize = 6;
 
 pub(super) struct Links {
     cores: Arc<Siblings>,
@@ -25,8 +28,8 @@ pub(super) struct Links {
 
 impl Links {
     /// Starts its task on the current thread.
-    pub fn start(cores: Arc<Siblings>, live: Published<Live>) -> Rc<Self> {
-        let (idle, lanes) = (RefCell::default(), RefCell::default());
+    pub fn start(cores: Arc<Siblings>, live: Published<Live>, links_max: usize) -> Rc<Self> {
+        let (idle, lanes) = (RefCell::default(), RefCell::new(Lanes::new(links_max)));
         let links = Rc::new(Self { cores, live, idle, lanes, has_changed: Notify::new() });
         spawn_local(links.clone().dispatch());
         links
@@ -49,6 +52,12 @@ impl Links {
     async fn dispatch(self: Rc<Self>) {
         loop {
             self.has_changed.notified().await;
+            // Each batch wakes a core, and may cost a sync. Without other requests, a call is sent at once.
+            for _ in 0..GATHERING_POLLS {
+                if self.lanes.borrow().is_writing() {
+                    yield_now().await;
+                }
+            }
             for (lane, batch) in std::iter::from_fn(|| self.lanes.borrow_mut().take_batch()) {
                 let links = self.clone();
                 spawn_local(async move {

@@ -11,10 +11,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_local;
 use tokio_rustls::TlsAcceptor;
 
+use super::Quota;
 use crate::NodeError;
 
-/// The connections of a port, for each of its threads. More wait to be accepted.
-const CONNECTIONS_MAX: usize = 1024;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The kernel closes a connection whose client takes nothing of a response for this long.
 const UNREAD_TIMEOUT_MS: u32 = 30_000;
@@ -33,18 +32,24 @@ pub(super) fn bind(name: &'static str, address: SocketAddr) -> Result<(TcpListen
 /// A connection, and its place within the limit.
 type Accepted = (TcpStream, OwnedSemaphorePermit);
 
+struct Port {
+    listener: TcpListener,
+    threads: Vec<UnboundedSender<Accepted>>,
+    /// More connections wait to be accepted.
+    connections_max: usize,
+}
+
 /// The connections of a port that one thread serves.
 pub(super) struct Share {
     connections: UnboundedReceiver<Accepted>,
     /// One thread accepts for all.
-    port: Option<(TcpListener, Vec<UnboundedSender<Accepted>>)>,
+    port: Option<Port>,
 }
 
 /// Hands the connections of a port to the threads in turn, for ever.
-async fn accept(listener: TcpListener, threads: Vec<UnboundedSender<Accepted>>) {
+async fn accept(Port { listener, threads, connections_max }: Port) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("a new runtime can poll one socket");
-    let (places, mut turns) =
-        (Arc::new(Semaphore::new(threads.len() * CONNECTIONS_MAX)), threads.iter().cycle());
+    let (places, mut turns) = (Arc::new(Semaphore::new(connections_max)), threads.iter().cycle());
     while let Ok(place) = places.clone().acquire_owned().await {
         let Ok(stream) = listener.accept().await.and_then(|(stream, _)| stream.into_std()) else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -59,9 +64,10 @@ async fn accept(listener: TcpListener, threads: Vec<UnboundedSender<Accepted>>) 
 
 impl Share {
     /// Divides a port among some threads. There must be at least one.
-    pub fn divide(listener: TcpListener, threads: usize) -> Vec<Self> {
+    pub fn divide(listener: TcpListener, threads: usize, quota: Quota) -> Vec<Self> {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..threads).map(|_| unbounded_channel()).unzip();
-        let mut port = Some((listener, senders));
+        let mut port =
+            Some(Port { listener, threads: senders, connections_max: threads * quota.connections });
         receivers.into_iter().map(|connections| Self { connections, port: port.take() }).collect()
     }
 
@@ -71,8 +77,8 @@ impl Share {
         tls: Option<impl Fn() -> Option<Arc<ServerConfig>>>,
         serve: impl Fn(Socket) -> F + Clone + 'static,
     ) {
-        if let Some((listener, threads)) = self.port {
-            spawn_local(accept(listener, threads));
+        if let Some(port) = self.port {
+            spawn_local(accept(port));
         }
         while let Some((stream, place)) = self.connections.recv().await {
             let Ok(stream) = tokio::net::TcpStream::from_std(stream) else { continue };

@@ -1,6 +1,7 @@
 //! Runs the [gateways](pinion_gateway), each on threads of its own.
 //!
-//! The threads of a gateway share only a port, the memory pool and the metrics. Otherwise each acts like another node.
+//! The threads of a gateway share only a port, the memory pool, the turns of hot records and the metrics.
+//! Otherwise each acts like another node.
 #![expect(clippy::disallowed_types, reason = "the port of a gateway is no core's")]
 #![cfg_attr(
     not(all(feature = "dynamodb", feature = "grpc", feature = "s3", feature = "sqs")),
@@ -15,9 +16,10 @@ mod links;
 mod listener;
 mod metrics;
 mod objects;
+mod quota;
 pub mod records;
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,6 +34,7 @@ use pinion_command::acl::Users;
 use pinion_command::mesh::publish::Published;
 use pinion_gateway::access::AccessKeys;
 use pinion_gateway::pool::Pool;
+use pinion_gateway::store::Turns;
 use pinion_gateway::{Server, Store};
 use pinion_host::allocator::keep_recent_blocks;
 use pinion_host::config;
@@ -42,6 +45,8 @@ use pinion_shard::Layout;
 use pinion_shard::members::Register;
 use pinion_wal::crypto::Keys;
 use prometheus_client::registry::Registry;
+use quota::Quota;
+pub(super) use quota::descriptors_wanted;
 use tokio::task::{LocalSet, spawn_local};
 
 use super::NodeError;
@@ -81,13 +86,14 @@ pub(super) fn read_access_keys(path: Option<&Path>) -> Result<Option<AccessKeys>
 
 /// The gateways of a node, before they serve.
 pub(super) struct Gateways {
-    listeners: Vec<(&'static str, (TcpListener, SocketAddr))>,
+    listeners: Vec<(&'static str, Vec<Share>, SocketAddr)>,
     object_store: Option<ObjectStore>,
     config: config::Gateways,
     /// `None` without a file.
     pub access_keys: Published<Option<AccessKeys>>,
     metrics: Metrics,
     pool: Pool,
+    quota: Quota,
 }
 
 /// What the thread of a gateway shares with the node.
@@ -99,17 +105,21 @@ struct Shared {
     accounts: Accounts,
     metrics: Metrics,
     pool: Pool,
+    turns: Turns,
+    quota: Quota,
     config: config::Gateways,
 }
 
 impl Gateways {
-    /// Binds their ports.
-    pub fn bind(config @ Config { gateways, .. }: &Config) -> Result<Self, NodeError> {
+    /// Binds their ports. Their connections and links get at most about `descriptors`.
+    pub fn bind(config @ Config { gateways, .. }: &Config, descriptors: usize) -> Result<Self, NodeError> {
+        let quota = Quota::new(config, descriptors);
         let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
         let bind = |&(name, port)| {
-            listener::bind(name, SocketAddr::new(gateways.bind, port)).map(|bound| (name, bound))
+            let (listener, address) = listener::bind(name, SocketAddr::new(gateways.bind, port))?;
+            Ok((name, Share::divide(listener, quota::threads_of(config, name), quota), address))
         };
-        let listeners = gateways.ports.iter().map(bind).collect::<Result<_, _>>()?;
+        let listeners = gateways.ports.iter().map(bind).collect::<Result<_, NodeError>>()?;
         Ok(Self {
             listeners,
             object_store: None,
@@ -117,6 +127,7 @@ impl Gateways {
             access_keys: Published::new(keys),
             metrics: Metrics::default(),
             pool: Pool::new(request_bytes(config).max(POOL_BYTES_MIN) as usize),
+            quota,
         })
     }
 
@@ -146,9 +157,7 @@ impl Gateways {
         users: &Published<Users>,
         say: &mut dyn FnMut(&str),
     ) -> Result<(), NodeError> {
-        let Self { listeners, mut object_store, config, access_keys, metrics, pool } = self;
-        let threads =
-            live.newest().shown.get("gateway-threads").and_then(|text| text.parse().ok()).unwrap_or(1);
+        let Self { listeners, mut object_store, config, access_keys, metrics, pool, quota } = self;
         let scheme = if config.has_tls { "https" } else { "http" };
         let accounts = Accounts {
             users: users.clone(),
@@ -164,11 +173,12 @@ impl Gateways {
             accounts,
             metrics,
             pool,
+            turns: Turns::default(),
+            quota,
             config,
         };
-        for (name, (listener, address)) in listeners {
-            // The object files of a node have one owner.
-            for share in Share::divide(listener, if name == "s3" { 1 } else { threads }) {
+        for (name, shares, address) in listeners {
+            for share in shares {
                 shared.clone().spawn(name, Some(share), object_store.take_if(|_| name == "s3"))?;
             }
             say(&format!("{name} gateway on {scheme}://{address}"));

@@ -1,15 +1,21 @@
-//! Authentication and access rights at the gateways of the real server.
+//! Authentication, threads and connection limits of the gateways of the real server.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use super::admin::{admin_of, get, path};
+use super::gateway_memory::{create_table, ok, operation};
 use super::process::{Scratch, Server, outcome, pinion};
+
+fn address_of(server: &Server, gateway: &str) -> SocketAddr {
+    let (_, rest) = server.said.split_once(&format!("{gateway} gateway on http://")).expect("it says where");
+    rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address")
+}
 
 /// The status line and the rest of the response to ListTables.
 pub(super) fn list_tables(server: &Server, headers: &str) -> (String, String) {
-    let (_, rest) = server.said.split_once("dynamodb gateway on http://").expect("it says where");
-    let address: SocketAddr =
-        rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");
+    let address = address_of(server, "dynamodb");
     let fixed = "X-Amz-Target: DynamoDB_20120810.ListTables\r\nContent-Type: application/x-amz-json-1.0\r\nConnection: close";
     get(address, &format!("POST / HTTP/1.1\r\n{headers}\r\n{fixed}\r\nContent-Length: 2\r\n\r\n{{}}"))
 }
@@ -40,8 +46,7 @@ fn a_gateway_takes_any_credentials_only_on_loopback_without_a_password() {
 fn the_threads_of_a_gateway_share_its_connections_and_data() {
     let (scratch, cpu) = (Scratch::new("gateway-threads"), super::cpus(1).expect("a CPU"));
     let server = Server::start(&scratch, &["--cores", &cpu, "--sqs-port", "0", "--gateway-threads", "3"]);
-    let (_, rest) = server.said.split_once("sqs gateway on http://").expect("it says where");
-    let address = rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");
+    let address = address_of(&server, "sqs");
     let ask = |action: &str| {
         let body = format!("Action={action}");
         let head = "POST / HTTP/1.1\r\nHost: localhost\r\nAuthorization: any\r\nConnection: close\r\n\
@@ -71,4 +76,54 @@ fn the_threads_of_a_gateway_share_its_connections_and_data() {
     }
     let written = writes_by_thread();
     assert!(written.len() == 3 && written.iter().all(|bytes| *bytes > 500), "{written:?}");
+}
+
+#[test]
+fn the_threads_of_a_gateway_take_turns_on_a_hot_item_and_leave_room_for_other_clients() {
+    let (scratch, cpu) = (Scratch::new("gateway-turns"), super::cpus(1).expect("a CPU"));
+    let flags = ["--cores", &cpu, "--dynamodb-port", "0", "--gateway-threads", "4", "--maxclients", "64"];
+    let server = Server::start(&scratch, &flags);
+    let address = address_of(&server, "dynamodb");
+    create_table(address);
+    let add = r#"{"TableName":"tab","Key":{"p":{"N":"0"}},"UpdateExpression":"ADD n :a",
+        "ExpressionAttributeValues":{":a":{"N":"1"}}}"#;
+    // Each of these items needs a link of its own.
+    let put =
+        |key| format!(r#"{{"PutRequest":{{"Item":{{"p":{{"N":"{key}"}},"v":{{"S":"{:3000}"}}}}}}}}"#, "");
+    let batch = format!(r#"{{"RequestItems":{{"tab":[{}]}}}}"#, Vec::from_iter((1..26).map(put)).join(","));
+    std::thread::scope(|scope| {
+        for _ in 0..16 {
+            scope.spawn(|| {
+                assert!(!ok(address, &operation("BatchWriteItem", &batch)).contains("PutRequest"));
+                (0..10).for_each(|_| drop(ok(address, &operation("UpdateItem", add))));
+            });
+        }
+    });
+    let item = ok(address, &operation("GetItem", r#"{"TableName":"tab","Key":{"p":{"N":"0"}}}"#));
+    assert!(item.contains(r#"{"N":"160"}"#), "{item}");
+    let mut clients = Vec::from_iter((0..40).map(|_| server.connect()));
+    assert!(clients.iter_mut().all(|client| client.ask(&["PING"]) == "PONG"));
+    let errors = clients[0].ask(&["INFO", "errorstats"]);
+    assert!(errors.contains("Errorstats") && !errors.contains("CONFLICT"), "{errors}");
+}
+
+#[test]
+fn idle_connections_of_a_gateway_leave_descriptors_for_the_data() {
+    let (scratch, cpu) = (Scratch::new("gateway-descriptors"), super::cpus(1).expect("a CPU"));
+    let (plain, mut limited) = (pinion(&scratch), Command::new("sh"));
+    limited
+        .args(["-c", r#"ulimit -n 256 && exec "$0" "$@""#])
+        .arg(plain.get_program())
+        .args(plain.get_args());
+    limited.args(["--port", "0", "--cores", &cpu, "--memory", "128MiB", "--dynamodb-port", "0"]);
+    limited.current_dir(scratch.path()).env_clear().stdout(Stdio::piped()).stderr(Stdio::piped());
+    let server = Server::spawn(&mut limited);
+    let address = address_of(&server, "dynamodb");
+    let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(2)).ok();
+    let idle = Vec::from_iter((0..400).map_while(connect));
+    assert_eq!(server.connect().ask(&["SET", "k", "v"]), "OK");
+    let open = std::fs::read_dir(format!("/proc/{}/fd", server.process_id())).expect("it runs").count();
+    assert!(idle.len() > 100 && open < 160, "{} connections, {open} descriptors", idle.len());
+    drop(idle);
+    ok(address, &operation("ListTables", "{}"));
 }

@@ -99,9 +99,11 @@ impl ObjectStore {
                 live.newest().tls.node_identity.as_ref().map(|identity| identity.accepting().config())
             };
             spawn_local(
-                listener::Share::divide(listener, 1).remove(0).serve(has_tls.then_some(tls), move |stream| {
-                    wire::answer(callee.clone(), calls.clone(), pool.clone(), stream)
-                }),
+                listener::Share::divide(listener, 1, shared.quota)
+                    .remove(0)
+                    .serve(has_tls.then_some(tls), move |stream| {
+                        wire::answer(callee.clone(), calls.clone(), pool.clone(), stream)
+                    }),
             );
         }
         blobs
