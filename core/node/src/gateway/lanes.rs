@@ -74,11 +74,6 @@ impl Lanes {
         Self { links_max, ..Self::default() }
     }
 
-    /// Whether a batch of writes is under way.
-    pub fn is_writing(&self) -> bool {
-        self.held.range(Lane::Writes(0)..).next().is_some()
-    }
-
     pub fn push(&mut self, lane: Lane, call: Call) {
         let calls = self.waiting.entry(lane).or_default();
         if calls.len() == calls.capacity() {

@@ -15,7 +15,8 @@ use tokio::task::{spawn_local, yield_now};
 use super::lanes::{Call, Lane, Lanes};
 use super::link::{Link, Reply};
 
-/// While writes are under way, the thread polls its clients this often for more calls before it sends any.
+/// After it has sent several writes together, the thread polls its clients this often before it sends again.
+/// Each batch wakes a core and may cost a sync, so fuller ones are cheaper. A single client never waits.
 const GATHERING_POLLS: usize = 6;
 
 pub(super) struct Links {
@@ -50,15 +51,20 @@ impl Links {
 
     /// It runs after the tasks that were ready when it was woken, so their calls can share a batch.
     async fn dispatch(self: Rc<Self>) {
+        let mut has_shared_writes = false;
         loop {
             self.has_changed.notified().await;
-            // Each batch wakes a core, and may cost a sync. Without other requests, a call is sent at once.
-            for _ in 0..GATHERING_POLLS {
-                if self.lanes.borrow().is_writing() {
+            if has_shared_writes {
+                for _ in 0..GATHERING_POLLS {
                     yield_now().await;
                 }
             }
-            for (lane, batch) in std::iter::from_fn(|| self.lanes.borrow_mut().take_batch()) {
+            let batches = Vec::from_iter(std::iter::from_fn(|| self.lanes.borrow_mut().take_batch()));
+            if !batches.is_empty() {
+                let writes = batches.iter().filter(|(lane, _)| matches!(lane, Lane::Writes(_)));
+                has_shared_writes = writes.map(|(_, batch)| batch.len()).sum::<usize>() > 1;
+            }
+            for (lane, batch) in batches {
                 let links = self.clone();
                 spawn_local(async move {
                     // The callers that have got no reply see that their senders are gone.

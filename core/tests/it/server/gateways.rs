@@ -118,10 +118,11 @@ fn idle_connections_of_a_gateway_leave_descriptors_for_the_data() {
     limited.args(["--port", "0", "--cores", &cpu, "--memory", "128MiB", "--dynamodb-port", "0"]);
     limited.current_dir(scratch.path()).env_clear().stdout(Stdio::piped()).stderr(Stdio::piped());
     let server = Server::spawn(&mut limited);
-    let address = address_of(&server, "dynamodb");
+    let (address, mut client) = (address_of(&server, "dynamodb"), server.connect());
+    assert_eq!(client.ask(&["PING"]), "PONG");
     let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(2)).ok();
     let idle = Vec::from_iter((0..400).map_while(connect));
-    assert_eq!(server.connect().ask(&["SET", "k", "v"]), "OK");
+    assert_eq!(client.ask(&["SET", "k", "v"]), "OK");
     let open = std::fs::read_dir(format!("/proc/{}/fd", server.process_id())).expect("it runs").count();
     assert!(idle.len() > 100 && open < 160, "{} connections, {open} descriptors", idle.len());
     drop(idle);
