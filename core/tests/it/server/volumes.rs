@@ -32,24 +32,36 @@ fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     with_inner.filter(|path| path.to_string_lossy().ends_with(suffix)).collect()
 }
 
+/// The tables of the groups that hold the keys.
+fn data_tables(scratch: &Scratch) -> Vec<PathBuf> {
+    let all = files(&scratch.path().join("data"), ".table").into_iter();
+    // The system groups have lower numbers.
+    let is_data = |path: &PathBuf| {
+        ["tree-0000001", "tree-0000002"].iter().any(|it| path.to_string_lossy().contains(it))
+    };
+    all.filter(is_data).collect()
+}
+
 /// Overwrites all keys, and waits until the earlier tables have been replaced.
 fn rewrite(scratch: &Scratch, server: &Server, value: &str) {
-    let trees = || {
-        let all = files(&scratch.path().join("data"), ".table").into_iter();
-        // The system groups have lower numbers.
-        let is_data = |path: &PathBuf| {
-            ["tree-0000001", "tree-0000002"].iter().any(|it| path.to_string_lossy().contains(it))
-        };
-        Vec::from_iter(all.filter(is_data))
-    };
-    let (mut client, earlier) = (server.connect(), trees());
+    let (mut client, earlier) = (server.connect(), data_tables(scratch));
     (0..KEYS).for_each(|key| client.send(&["SET", &key.to_string(), value]));
     (0..KEYS).for_each(|_| assert_eq!(client.receive().as_deref(), Some("OK")));
     assert_eq!(client.ask(&["PINION", "COMPACT"]), "OK");
     eventually(|| {
         let is_done = client.ask(&["INFO", "everything"]).contains("groups_compacting:0");
-        is_done && trees().len() >= 4 && trees().iter().all(|table| !earlier.contains(table))
+        let tables = data_tables(scratch);
+        is_done && tables.len() >= 4 && tables.iter().all(|table| !earlier.contains(table))
     });
+}
+
+/// Rewrites until some of the new tables are on volumes, and returns their files there.
+fn rewrite_to_volumes(scratch: &Scratch, server: &Server, value: &str) -> Vec<PathBuf> {
+    let attempt = |_| {
+        rewrite(scratch, server, value);
+        Vec::from_iter(data_tables(scratch).iter().filter_map(|table| fs::read_link(table).ok()))
+    };
+    (0..10).map(attempt).find(|targets| !targets.is_empty()).expect("the volumes get tables")
 }
 
 fn assert_values(server: &Server, value: &str) {
@@ -122,7 +134,7 @@ fn links_that_a_move_has_separated_or_lost_cost_no_data() {
     let copy =
         || assert!(Command::new("cp").arg("-r").args([&former, &data]).status().expect("cp").success());
     let server = start(&scratch, &["a", "b"], &[]);
-    rewrite(&scratch, &server, "first");
+    rewrite_to_volumes(&scratch, &server, "first");
     server.stop();
     // A checkpoint shares files in this way.
     fs::create_dir(&kept).expect("it is writable");
@@ -152,7 +164,10 @@ fn links_that_a_move_has_separated_or_lost_cost_no_data() {
     let server = start(&scratch, &["a", "b"], &[]);
     assert_values(&server, "first");
     eventually(|| !orphan.exists());
-    rewrite(&scratch, &server, "second");
+    let unshared = rewrite_to_volumes(&scratch, &server, "second");
+    // A file is removed some time after its link, and a stop does not wait for that. So wait for later removals.
+    rewrite(&scratch, &server, "third");
+    eventually(|| unshared.iter().all(|file| !file.exists()));
     server.stop();
     assert!(!links(&kept).is_empty() && links(&kept).iter().all(|link| link.exists()));
 }
