@@ -42,9 +42,9 @@ pub(super) struct CoreHost {
 }
 
 impl CoreHost {
-    pub fn new(name: &str, shared: &super::Shared) -> Self {
+    pub fn new(name: &str, shared: &super::Shared, links_max: usize) -> Self {
         Self {
-            links: Links::start(shared.cores.clone(), shared.live.clone(), shared.quota.links),
+            links: Links::start(shared.cores.clone(), shared.live.clone(), links_max),
             register: shared.register.clone(),
             pool: shared.pool.clone(),
             turns: shared.turns.clone(),

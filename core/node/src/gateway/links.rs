@@ -16,7 +16,7 @@ use super::lanes::{Call, Lane, Lanes};
 use super::link::{Link, Reply};
 
 /// After it has sent several writes together, the thread polls its clients this often before it sends again.
-/// Each batch wakes a core and may cost a sync, so fuller ones are cheaper. A single client never waits.
+/// Each batch wakes a core and may cost a sync, so fuller ones are cheaper. A single write never waits.
 const GATHERING_POLLS: usize = 6;
 
 pub(super) struct Links {

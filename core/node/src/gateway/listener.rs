@@ -63,11 +63,10 @@ async fn accept(Port { listener, threads, connections_max }: Port) {
 }
 
 impl Share {
-    /// Divides a port among some threads. There must be at least one.
-    pub fn divide(listener: TcpListener, threads: usize, quota: Quota) -> Vec<Self> {
-        let (senders, receivers): (Vec<_>, Vec<_>) = (0..threads).map(|_| unbounded_channel()).unzip();
-        let mut port =
-            Some(Port { listener, threads: senders, connections_max: threads * quota.connections });
+    /// Divides a port among the threads of a gateway.
+    pub fn divide(listener: TcpListener, quota: Quota) -> Vec<Self> {
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..quota.threads).map(|_| unbounded_channel()).unzip();
+        let mut port = Some(Port { listener, threads: senders, connections_max: quota.connections });
         receivers.into_iter().map(|connections| Self { connections, port: port.take() }).collect()
     }
 

@@ -41,6 +41,7 @@ use pinion_host::config;
 use pinion_host::config::{Config, Live};
 use pinion_host::host::linux::Siblings;
 use pinion_host::host::text_file;
+use pinion_host::observe::logging::NODE;
 use pinion_shard::Layout;
 use pinion_shard::members::Register;
 use pinion_wal::crypto::Keys;
@@ -48,6 +49,7 @@ use prometheus_client::registry::Registry;
 use quota::Quota;
 pub(super) use quota::descriptors_wanted;
 use tokio::task::{LocalSet, spawn_local};
+use tracing::warn;
 
 use super::NodeError;
 
@@ -86,14 +88,15 @@ pub(super) fn read_access_keys(path: Option<&Path>) -> Result<Option<AccessKeys>
 
 /// The gateways of a node, before they serve.
 pub(super) struct Gateways {
-    listeners: Vec<(&'static str, Vec<Share>, SocketAddr)>,
+    listeners: Vec<(&'static str, Quota, Vec<Share>, SocketAddr)>,
     object_store: Option<ObjectStore>,
     config: config::Gateways,
     /// `None` without a file.
     pub access_keys: Published<Option<AccessKeys>>,
     metrics: Metrics,
     pool: Pool,
-    quota: Quota,
+    /// An object store needs it also without a port.
+    s3_quota: Quota,
 }
 
 /// What the thread of a gateway shares with the node.
@@ -106,18 +109,26 @@ struct Shared {
     metrics: Metrics,
     pool: Pool,
     turns: Turns,
-    quota: Quota,
     config: config::Gateways,
 }
 
 impl Gateways {
     /// Binds their ports. Their connections and links get at most about `descriptors`.
     pub fn bind(config @ Config { gateways, .. }: &Config, descriptors: usize) -> Result<Self, NodeError> {
-        let quota = Quota::new(config, descriptors);
+        if !gateways.ports.is_empty() && request_bytes(config) < POOL_BYTES_MIN {
+            warn!(target: NODE, "overloaded gateways can exceed a memory budget this small. Raise memory to 256MiB or more");
+        }
         let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
         let bind = |&(name, port)| {
             let (listener, address) = listener::bind(name, SocketAddr::new(gateways.bind, port))?;
-            Ok((name, Share::divide(listener, quota::threads_of(config, name), quota), address))
+            let quota @ Quota { threads, .. } = Quota::new(config, name, descriptors);
+            if threads < quota::threads_wanted(config, name) {
+                warn!(
+                    target: NODE,
+                    "gateway-threads is lowered to {threads} for the {name} gateway. Raise maxclients and the open file limit"
+                );
+            }
+            Ok((name, quota, Share::divide(listener, quota), address))
         };
         let listeners = gateways.ports.iter().map(bind).collect::<Result<_, NodeError>>()?;
         Ok(Self {
@@ -127,7 +138,7 @@ impl Gateways {
             access_keys: Published::new(keys),
             metrics: Metrics::default(),
             pool: Pool::new(request_bytes(config).max(POOL_BYTES_MIN) as usize),
-            quota,
+            s3_quota: Quota::new(config, "s3", descriptors),
         })
     }
 
@@ -157,7 +168,7 @@ impl Gateways {
         users: &Published<Users>,
         say: &mut dyn FnMut(&str),
     ) -> Result<(), NodeError> {
-        let Self { listeners, mut object_store, config, access_keys, metrics, pool, quota } = self;
+        let Self { listeners, mut object_store, config, access_keys, metrics, pool, s3_quota } = self;
         let scheme = if config.has_tls { "https" } else { "http" };
         let accounts = Accounts {
             users: users.clone(),
@@ -174,16 +185,15 @@ impl Gateways {
             metrics,
             pool,
             turns: Turns::default(),
-            quota,
             config,
         };
-        for (name, shares, address) in listeners {
+        for (name, quota, shares, address) in listeners {
             for share in shares {
-                shared.clone().spawn(name, Some(share), object_store.take_if(|_| name == "s3"))?;
+                shared.clone().spawn(name, quota, Some(share), object_store.take_if(|_| name == "s3"))?;
             }
             say(&format!("{name} gateway on {scheme}://{address}"));
         }
-        object_store.map_or(Ok(()), |store| shared.spawn("s3", None, Some(store)))
+        object_store.map_or(Ok(()), |store| shared.spawn("s3", s3_quota, None, Some(store)))
     }
 }
 
@@ -191,6 +201,7 @@ impl Shared {
     fn spawn(
         self,
         name: &'static str,
+        quota: Quota,
         listener: Option<Share>,
         objects: Option<ObjectStore>,
     ) -> Result<(), NodeError> {
@@ -203,7 +214,7 @@ impl Shared {
         let run = move || {
             keep_recent_blocks();
             let tasks = LocalSet::new();
-            tasks.spawn_local(async move { self.start(name, listener, objects) });
+            tasks.spawn_local(async move { self.start(name, quota, listener, objects) });
             runtime.block_on(tasks);
         };
         std::thread::Builder::new()
@@ -215,11 +226,11 @@ impl Shared {
     }
 
     /// Starts the tasks of a gateway on its thread.
-    fn start(&self, name: &'static str, listener: Option<Share>, objects: Option<ObjectStore>) {
-        let host = Rc::new(CoreHost::new(name, self));
+    fn start(&self, name: &'static str, quota: Quota, listener: Option<Share>, objects: Option<ObjectStore>) {
+        let host = Rc::new(CoreHost::new(name, self, quota.links));
         spawn_local(host.clone().send_signals());
         spawn_local(host.clone().receive_signals());
-        let blobs = objects.map(|objects| objects.start(host.clone(), self));
+        let blobs = objects.map(|objects| objects.start(host.clone(), self, quota));
         let Some(listener) = listener else { return };
         let (store, users, observer) =
             (Store::new(host), Box::new(self.accounts.clone()), self.metrics.clone().observer(name));

@@ -1,43 +1,72 @@
-//! Divides the open file limit and `maxclients` among the threads of the gateways.
+//! Divides the open file limit and `maxclients` among the gateways and their threads.
 
 use pinion_host::config::Config;
 
 /// The client connections of a thread. More wait to be accepted.
 const CONNECTIONS_MAX: usize = 1024;
 const LINKS_MAX: usize = 256;
-/// A thread gets at least this many of each.
+const THREAD_DESCRIPTORS_MAX: usize = CONNECTIONS_MAX + LINKS_MAX;
+/// With fewer links, the requests for one group without a quorum can take all. A gateway rather has fewer threads.
+const THREAD_LINKS_MIN: usize = 16;
+/// A gateway gets at least this many connections and links.
 const LEAST: usize = 4;
 
-/// What each thread may have open.
-#[derive(Clone, Copy)]
+/// What one gateway may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Quota {
+    pub threads: usize,
+    /// For all threads together. The peer port of S3 has as many again.
     pub connections: usize,
+    /// For each thread.
     pub links: usize,
 }
 
-/// The threads of one gateway. The object files of a node have one owner, so S3 has one thread.
-pub(super) fn threads_of(config: &Config, gateway: &str) -> usize {
-    if gateway == "s3" { 1 } else { config.gateway_threads() }
+/// The number of ports of S3, with its peer port, and that of the other gateways.
+fn ports(config: &Config) -> (usize, usize) {
+    let others = config.gateways.ports.iter().filter(|(name, _)| *name != "s3").count();
+    (2 * (config.gateways.ports.len() - others), others)
 }
 
-/// The number of quotas. S3 has a second one for its peer port.
-fn count(config: &Config) -> usize {
-    let quotas = |name| if name == "s3" { 2 } else { threads_of(config, name) };
-    config.gateways.ports.iter().map(|&(name, _)| quotas(name)).sum()
+/// The threads that a gateway has if the limits allow it. The object files of a node have one owner, so S3 has one.
+pub(super) fn threads_wanted(config: &Config, gateway: &str) -> usize {
+    if gateway == "s3" { 1 } else { config.gateway_threads() }
 }
 
 /// The descriptors that the gateways take if the limit allows it.
 pub(crate) fn descriptors_wanted(config: &Config) -> usize {
-    count(config) * (CONNECTIONS_MAX + LINKS_MAX)
+    let (s3, others) = ports(config);
+    (s3 + others * config.gateway_threads()) * THREAD_DESCRIPTORS_MAX
 }
 
 impl Quota {
+    /// All ports get equal shares of `descriptors`, as far as they can use them.
     /// Links count as clients too, and get at most a quarter of them.
-    pub fn new(config: &Config, descriptors: usize) -> Self {
-        let Some(share) = descriptors.checked_div(count(config)) else {
-            return Self { connections: CONNECTIONS_MAX, links: LINKS_MAX };
-        };
-        let links = (share / 5).min(config.clients.clients_max / 4 / count(config)).clamp(LEAST, LINKS_MAX);
-        Self { connections: share.saturating_sub(links).clamp(LEAST, CONNECTIONS_MAX), links }
+    pub fn new(config: &Config, gateway: &str, descriptors: usize) -> Self {
+        let (s3, others) = ports(config);
+        let s3_share = descriptors.checked_div(s3 + others).unwrap_or(usize::MAX).min(THREAD_DESCRIPTORS_MAX);
+        let share = if gateway == "s3" { s3_share } else { (descriptors - s3 * s3_share) / others };
+        let clients = config.clients.clients_max / 4 / config.gateways.ports.len().max(1);
+        Self::within(threads_wanted(config, gateway), share, clients)
+    }
+
+    fn within(threads_max: usize, descriptors: usize, clients: usize) -> Self {
+        let links = (descriptors / 3).min(clients).clamp(LEAST, threads_max * LINKS_MAX);
+        let threads = (links / THREAD_LINKS_MIN).clamp(1, threads_max);
+        let connections = descriptors.saturating_sub(links).clamp(LEAST, threads * CONNECTIONS_MAX);
+        Self { threads, connections, links: links / threads }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn low_limits_cost_threads_before_a_thread_lacks_links() {
+        let quota = |threads, connections, links| Quota { threads, connections, links };
+        assert_eq!(Quota::within(8, 8 * THREAD_DESCRIPTORS_MAX, 2500), quota(8, 8192, 256));
+        assert_eq!(Quota::within(8, 300, 2500), quota(6, 200, 16));
+        assert_eq!(Quota::within(8, 51, 2500), quota(1, 34, 17));
+        assert_eq!(Quota::within(8, 8 * THREAD_DESCRIPTORS_MAX, 0), quota(1, 1024, LEAST));
     }
 }

@@ -1,10 +1,12 @@
 //! Authentication, threads and connection limits of the gateways of the real server.
 
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::admin::{admin_of, get, path};
+use super::doors::free_port;
 use super::gateway_memory::{create_table, ok, operation};
 use super::process::{Scratch, Server, outcome, pinion};
 
@@ -81,7 +83,7 @@ fn the_threads_of_a_gateway_share_its_connections_and_data() {
 #[test]
 fn the_threads_of_a_gateway_take_turns_on_a_hot_item_and_leave_room_for_other_clients() {
     let (scratch, cpu) = (Scratch::new("gateway-turns"), super::cpus(1).expect("a CPU"));
-    let flags = ["--cores", &cpu, "--dynamodb-port", "0", "--gateway-threads", "4", "--maxclients", "64"];
+    let flags = ["--cores", &cpu, "--dynamodb-port", "0", "--gateway-threads", "4", "--maxclients", "256"];
     let server = Server::start(&scratch, &flags);
     let address = address_of(&server, "dynamodb");
     create_table(address);
@@ -101,23 +103,60 @@ fn the_threads_of_a_gateway_take_turns_on_a_hot_item_and_leave_room_for_other_cl
     });
     let item = ok(address, &operation("GetItem", r#"{"TableName":"tab","Key":{"p":{"N":"0"}}}"#));
     assert!(item.contains(r#"{"N":"160"}"#), "{item}");
-    let mut clients = Vec::from_iter((0..40).map(|_| server.connect()));
+    let mut clients = Vec::from_iter((0..180).map(|_| server.connect()));
     assert!(clients.iter_mut().all(|client| client.ask(&["PING"]) == "PONG"));
     let errors = clients[0].ask(&["INFO", "errorstats"]);
     assert!(errors.contains("Errorstats") && !errors.contains("CONFLICT"), "{errors}");
 }
 
-#[test]
-fn idle_connections_of_a_gateway_leave_descriptors_for_the_data() {
-    let (scratch, cpu) = (Scratch::new("gateway-descriptors"), super::cpus(1).expect("a CPU"));
-    let (plain, mut limited) = (pinion(&scratch), Command::new("sh"));
+fn start_with_open_files(scratch: &Scratch, limit: usize, flags: &str) -> Server {
+    let (plain, mut limited) = (pinion(scratch), Command::new("sh"));
     limited
-        .args(["-c", r#"ulimit -n 256 && exec "$0" "$@""#])
+        .args(["-c", &format!(r#"ulimit -n {limit} && exec "$0" "$@""#)])
         .arg(plain.get_program())
         .args(plain.get_args());
-    limited.args(["--port", "0", "--cores", &cpu, "--memory", "128MiB", "--dynamodb-port", "0"]);
+    limited.args(["--port", "0", "--cores", &super::cpus(1).expect("a CPU"), "--memory", "128MiB"]);
+    limited.args(flags.split_whitespace());
     limited.current_dir(scratch.path()).env_clear().stdout(Stdio::piped()).stderr(Stdio::piped());
-    let server = Server::spawn(&mut limited);
+    Server::spawn(&mut limited)
+}
+
+/// Sends a request, waits for the first byte of its answer, and keeps the connection open.
+fn ask_and_stay(address: SocketAddr, request: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout can be set");
+    stream.write_all(request).expect("it reads");
+    stream.read_exact(&mut [0]).expect("it answers");
+    stream
+}
+
+#[test]
+fn a_low_open_file_limit_is_divided_by_port_and_lowers_the_threads() {
+    let scratch = Scratch::new("gateway-shares");
+    let flags = "--dynamodb-port 0 --s3-port 0 --sqs-port 0 --grpc-port 0 --gateway-threads 8";
+    let server = start_with_open_files(&scratch, 1024, flags);
+    for warning in ["gateway-threads is lowered to 1 for the sqs gateway", "Raise memory to 256MiB"] {
+        assert!(server.said.contains(warning), "{}", server.said);
+    }
+    let list = b"GET / HTTP/1.1\r\nHost: localhost\r\nAuthorization: any\r\n\r\n";
+    let _answered = Vec::from_iter((0..30).map(|_| ask_and_stay(address_of(&server, "s3"), list)));
+}
+
+#[test]
+fn idle_connections_of_other_nodes_do_not_fill_the_s3_peer_port() {
+    let (scratch, node, port) =
+        (Scratch::new("gateway-peers"), format!("127.0.0.1:{}", free_port()), free_port());
+    let flags =
+        format!("--s3-port 0 --s3-peer-port {port} --nodes {node} --node {node} --cluster-name peers");
+    let _server = start_with_open_files(&scratch, 512, &flags);
+    let (address, empty_call) = (format!("127.0.0.1:{port}").parse().expect("an address"), [0; 8]);
+    let _answered = Vec::from_iter((0..100).map(|_| ask_and_stay(address, &empty_call)));
+}
+
+#[test]
+fn idle_connections_of_a_gateway_leave_descriptors_for_the_data() {
+    let scratch = Scratch::new("gateway-descriptors");
+    let server = start_with_open_files(&scratch, 256, "--dynamodb-port 0");
     let (address, mut client) = (address_of(&server, "dynamodb"), server.connect());
     assert_eq!(client.ask(&["PING"]), "PONG");
     let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(2)).ok();

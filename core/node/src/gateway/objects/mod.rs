@@ -19,12 +19,12 @@ use pinion_host::config::Config;
 use pinion_shard::Layout;
 use pinion_shard::members::Register;
 use pinion_wal::crypto::Keys;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::spawn_local;
-use wire::Dialer;
+use wire::{Callee, Dialer};
 
 use super::host::{Boxed, CoreHost};
-use super::{Shared, listener};
+use super::{Quota, Shared, listener};
 use crate::NodeError;
 
 /// A blob store before its thread runs.
@@ -71,7 +71,7 @@ impl ObjectStore {
     }
 
     /// Starts its tasks on the current thread.
-    pub fn start(self, host: Rc<CoreHost>, shared: &Shared) -> Rc<Blobs> {
+    pub fn start(self, host: Rc<CoreHost>, shared: &Shared, quota: Quota) -> Rc<Blobs> {
         let Self { objects, keys, mut fetches, files, listener, options } = self;
         let node = Node {
             host: host.clone(),
@@ -82,8 +82,7 @@ impl ObjectStore {
         };
         let pool = files.pool();
         let blobs = Blobs::new(Store::new(host), Rc::new(files), Rc::new(node), options);
-        let (background, reader, callee, live) =
-            (blobs.clone(), blobs.clone(), blobs.clone(), shared.live.clone());
+        let (background, reader, live) = (blobs.clone(), blobs.clone(), shared.live.clone());
         spawn_local(async move { background.maintain().await });
         spawn_local(async move {
             while let Some((id, bytes, answer)) = fetches.recv().await {
@@ -93,17 +92,15 @@ impl ObjectStore {
             }
         });
         if let Some(listener) = listener {
-            let (calls, has_tls) =
-                (Rc::new(Semaphore::new(wire::CALLS_MAX)), live.newest().tls.node_identity.is_some());
+            let callee = Rc::new(Callee::new(blobs.clone(), pool, quota.connections));
+            let has_tls = live.newest().tls.node_identity.is_some();
             let tls = move || {
                 live.newest().tls.node_identity.as_ref().map(|identity| identity.accepting().config())
             };
             spawn_local(
-                listener::Share::divide(listener, 1, shared.quota)
+                listener::Share::divide(listener, quota)
                     .remove(0)
-                    .serve(has_tls.then_some(tls), move |stream| {
-                        wire::answer(callee.clone(), calls.clone(), pool.clone(), stream)
-                    }),
+                    .serve(has_tls.then_some(tls), move |stream| callee.clone().answer(stream)),
             );
         }
         blobs

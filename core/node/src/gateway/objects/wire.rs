@@ -19,12 +19,12 @@ use pinion_gateway::service::Socket;
 use pinion_host::config::Live;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 /// The calls of other nodes that a node holds in memory.
-pub(super) const CALLS_MAX: usize = 64;
+const CALLS_MAX: usize = 64;
 const HEAD_BYTES_MAX: usize = 4096;
 /// The idle connections that a node keeps to all others.
 const IDLE_MAX: usize = 128;
@@ -49,22 +49,43 @@ async fn receive(stream: &mut Socket, lengths: u64) -> io::Result<(Vec<u8>, Byte
     Ok((head, body.into()))
 }
 
-/// Answers the calls on a connection.
-pub(super) async fn answer(blobs: Rc<Blobs>, calls: Rc<Semaphore>, pool: Pool, mut stream: Socket) {
-    let mut answer_one = async || {
+/// Answers other nodes.
+pub(super) struct Callee {
+    blobs: Rc<Blobs>,
+    pool: Pool,
+    calls: Semaphore,
+    /// Idle connections get half of the port's places, so that they keep out no call.
+    idle: Semaphore,
+}
+
+impl Callee {
+    pub fn new(blobs: Rc<Blobs>, pool: Pool, connections_max: usize) -> Self {
+        Self { blobs, pool, calls: Semaphore::new(CALLS_MAX), idle: Semaphore::new(connections_max / 2) }
+    }
+
+    /// Answers the calls on a connection.
+    pub async fn answer(self: Rc<Self>, mut stream: Socket) {
+        let mut idle = None;
+        while let Ok(Ok(())) = timeout(CALL_TIMEOUT, self.answer_one(&mut stream, idle)).await {
+            let Ok(place) = self.idle.try_acquire() else { return };
+            idle = Some(place);
+        }
+    }
+
+    async fn answer_one(&self, stream: &mut Socket, idle: Option<SemaphorePermit<'_>>) -> io::Result<()> {
         let lengths = stream.read_u64_le().await?;
-        let _permit = calls.acquire().await;
-        let (head, body) = receive(&mut stream, lengths).await?;
-        let mut memory = pool.charge(body.len());
-        match blobs.answer(Call { head, body }).await {
+        drop(idle);
+        let _permit = self.calls.acquire().await;
+        let (head, body) = receive(stream, lengths).await?;
+        let mut memory = self.pool.charge(body.len());
+        match self.blobs.answer(Call { head, body }).await {
             Ok(body) => {
                 memory.charge(body.len());
-                send(&mut stream, b"", &body).await
+                send(stream, b"", &body).await
             }
-            Err(why) => send(&mut stream, format!("-{why}").as_bytes(), b"").await,
+            Err(why) => send(stream, format!("-{why}").as_bytes(), b"").await,
         }
-    };
-    while let Ok(Ok(())) = timeout(CALL_TIMEOUT, answer_one()).await {}
+    }
 }
 
 /// Calls other nodes.
