@@ -5,6 +5,7 @@
 //! | [`kv`] | versions, scans, transactions and routes, without a transport |
 //! | this one | connections, authentication and limits |
 //! | `authority` | accepts any `:authority` |
+//! | `paced` | bounds what a connection reads ahead |
 //! | `methods` | the table of methods |
 //! | `wire` | framing, statuses and the memory of messages |
 //! | `unary`, `streaming` | the handlers |
@@ -13,6 +14,7 @@
 mod authority;
 pub mod kv;
 mod methods;
+mod paced;
 mod standard;
 mod streaming;
 #[cfg(test)]
@@ -62,15 +64,18 @@ use crate::service::Socket;
 use crate::{Server, Store};
 use kv::{Budget, Kv};
 use methods::{Access, Handler, Method, Streaming, Unary};
+use paced::Paced;
 use wire::{Connection, Messages, Response};
 
 /// The name of the keyspace in ACL rules.
 const RESOURCE: &str = "grpc:kv";
 /// The calls of one connection. Further ones wait in the client.
 const STREAMS_MAX: u32 = 128;
-/// The unary calls of a node.
+/// The unary calls of a thread.
 const CALLS_MAX: usize = 8192;
-/// The calls of a node, for each other kind.
+/// What a unary call holds beside a large message: its task, its stream and its headers. This size is measured.
+const CALL_BYTES: usize = 12 << 10;
+/// The calls of a thread, for each other kind.
 const OTHER_CALLS_MAX: usize = 1024;
 const METADATA_BYTES_MAX: u32 = 8 << 10;
 /// What a client may send ahead on one connection. One stream may use half of it.
@@ -234,6 +239,8 @@ impl Grpc {
         let messages = |body| Messages::new(connection, body, method.fields, bytes_max);
         match method.handler {
             Handler::Unary(unary) => {
+                let bytes = if matches!(unary, Unary::CheckHealth) { 0 } else { CALL_BYTES };
+                let _memory = self.memory.overdraw(bytes).map_err(kv::Error::from)?;
                 let mut messages = messages(request.into_body());
                 let response = until(deadline, pin!(self.unary(unary, &mut messages))).await?;
                 self.observe(method.name, Code::Ok, begun);
@@ -294,7 +301,10 @@ impl Server for Grpc {
                 .max_send_buf_size(16 << 10)
                 .initial_connection_window_size(WINDOW_BYTES)
                 .initial_stream_window_size(WINDOW_BYTES / 2)
-                .serve_connection(TokioIo::new(authority::Masked::new(stream)), service);
+                .serve_connection(
+                    TokioIo::new(authority::Masked::new(Box::new(Paced::new(stream)))),
+                    service,
+                );
             let closed = async {
                 if timeout(IDLE_TIMEOUT, connection.close.notified()).await.is_err() && is_used.get() {
                     connection.close.notified().await;

@@ -212,7 +212,7 @@ impl S3 {
     pub(super) async fn upload_part(&self, request: &Request, mut payload: Payload<'_>) -> Result<Reply> {
         let (number, (bucket, upload)) = (part_number(request)?, self.find_upload(request).await?);
         upload.algorithm.map_or(Ok(()), |algorithm| payload.require(algorithm))?;
-        let blob = self.blobs.put(self.transfers.admit_upload(payload.stream())).await?;
+        let blob = self.blobs.put(self.transfers.admit_upload(payload.size, payload.stream())?).await?;
         let part = self.commit_part(request, bucket, number, blob, &payload.hasher).await?;
         Ok(Reply::default().header("etag", quoted(&hex(&part.md5))).checksum(&part.checksum))
     }

@@ -26,7 +26,11 @@ impl Transfers {
     }
 
     /// Reserves as the first bytes arrive, and fails if there is no room. An object that is stored in its record needs none.
-    pub fn admit_upload<'a>(&self, content: Content<'a>) -> Content<'a> {
+    /// An upload that states its size is refused at once if there is no room now.
+    pub fn admit_upload<'a>(&self, stated_size: Option<u64>, content: Content<'a>) -> Result<Content<'a>> {
+        if stated_size.is_some_and(|size| size > INLINE_BYTES_MAX as u64) {
+            self.0.reserve(UPLOAD_BYTES).map_err(Refusal::from)?;
+        }
         let (mut memory, mut size) = (self.0.charge(0), 0_usize);
         let admit = move |piece: Result<bytes::Bytes>| {
             size = size.saturating_add(piece.as_ref().map_or(0, bytes::Bytes::len));
@@ -36,6 +40,6 @@ impl Transfers {
             }
             piece
         };
-        content.map(admit).boxed_local()
+        Ok(content.map(admit).boxed_local())
     }
 }

@@ -116,7 +116,7 @@ impl S3 {
         let is_inline = payload.size.is_some_and(|size| size <= INLINE_BYTES_MAX as u64);
         // A blob can be claimed only once, so its commit cannot be tried with a cached id.
         let bucket = if is_inline { None } else { Some(self.prepare(request).await?) };
-        let content = self.receive(self.transfers.admit_upload(payload.stream())).await?;
+        let content = self.receive(self.transfers.admit_upload(payload.size, payload.stream())?).await?;
         let object = Object { tags, ..self.label(content, &payload.hasher, headers) };
         if let Some(bucket) = bucket {
             self.commit(request, bucket, &object, None).await?;

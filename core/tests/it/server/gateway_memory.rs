@@ -1,9 +1,10 @@
 //! Resident memory under the requests of gateways.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value as Json, json};
 
 use super::admin::get;
@@ -144,8 +145,71 @@ fn slow_uploads_beyond_the_memory_are_refused_until_others_end() {
     ok(address, &upload);
     stalled.iter_mut().for_each(|stream| stream.write_all(&[b'x'; 260_000]).expect("it reads"));
     assert!((0..1000).any(|_| stall(address, &upload).0 == 503), "none is refused");
+    let announced = upload.replacen("\r\n", "\r\nExpect: 100-continue\r\n", 1);
+    let head = announced.trim_end_matches('x');
+    assert!((0..1000).any(|_| stall(address, head).0 == 503), "each is asked for its body");
     ok(address, &request("PUT /data/inline", "", "small"));
     check_peak_of(&server, MEMORY_MIB, "stalled uploads");
     drop(stalled);
     assert!((0..1000).any(|_| stall(address, &upload).0 == 200), "the memory does not return");
+}
+
+fn http2_frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// O1: all connections have data at once, and each may send 256 KiB ahead.
+#[test]
+fn grpc_connections_do_not_all_read_their_whole_window() {
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const SETTINGS: u8 = 4;
+    const WINDOW_UPDATE: u8 = 8;
+    let scratch = Scratch::new("grpc-windows");
+    let (server, address) = start(&scratch, "grpc");
+    let connect = |_| {
+        let mut stream = TcpStream::connect(address).expect("it listens");
+        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout can be set");
+        let preface = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &http2_frame(SETTINGS, 0, 0, b"")].concat();
+        stream.write_all(&preface).expect("it reads");
+        await_frame(&mut stream, WINDOW_UPDATE);
+        stream.write_all(&http2_frame(SETTINGS, 1, 0, b"")).expect("it reads");
+        stream
+    };
+    let mut streams = Vec::from_iter((0..800).map(connect));
+    // Two puts that each announce 1 MiB and send 112 KiB of it. A third call is complete, and is malformed.
+    let fields = b"\x83\x86\x04\x0d/RawKV/RawPut\x01\x01a\x0f\x10\x10application/grpc";
+    let begin =
+        |id| [http2_frame(HEADERS, 4, id, fields), http2_frame(DATA, 0, id, b"\0\0\x10\0\0")].concat();
+    let put = |id| [begin(id), http2_frame(DATA, 0, id, &[0; 16 << 10]).repeat(7)].concat();
+    let calls = [put(1), put(3), http2_frame(HEADERS, 5, 5, fields)].concat();
+    let process = Pid::from_raw(server.process_id().cast_signed()).expect("it runs");
+    kill_process(process, Signal::STOP).expect("it runs");
+    let send_what_fits = |stream: &mut TcpStream| {
+        stream.set_nonblocking(true).expect("it is open");
+        let sent = stream.write(&calls).expect("the kernel takes some");
+        stream.set_nonblocking(false).expect("it is open");
+        sent
+    };
+    let sent = Vec::from_iter(streams.iter_mut().map(send_what_fits));
+    kill_process(process, Signal::CONT).expect("it runs");
+    for (stream, sent) in streams.iter_mut().zip(sent) {
+        stream.write_all(&calls[sent..]).expect("it reads");
+        while await_frame(stream, HEADERS) != 5 {}
+    }
+    // The cache and the memtables are empty, and their budgets are not the gateway's to use.
+    check_peak_of(&server, MEMORY_MIB / 5 * 4, "full windows");
+}
+
+/// Skips HTTP/2 frames up to one of this kind, and returns its stream.
+fn await_frame(stream: &mut TcpStream, kind: u8) -> u32 {
+    loop {
+        let mut head = [0; 9];
+        stream.read_exact(&mut head).expect("it answers");
+        let len = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+        stream.read_exact(&mut vec![0; len as usize]).expect("the frame is whole");
+        if head[3] == kind {
+            return u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
+        }
+    }
 }

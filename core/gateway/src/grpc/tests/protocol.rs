@@ -360,6 +360,20 @@ fn a_watch_ends_with_its_client_its_deadline_or_its_rights() {
 }
 
 #[test]
+fn small_calls_count_in_the_pool_and_are_refused_last() {
+    run(async {
+        let client = Client::new().await;
+        let _full = client.grpc.memory.charge(BODIES_BYTES_MAX);
+        client.ask(PUT, PAIR).await;
+        let overdraft = client.grpc.memory.charge(BODIES_BYTES_MAX);
+        assert_eq!(client.call(GET, &[KEY]).await.0, Code::Unavailable);
+        assert_eq!(client.ask(HEALTH, b"").await, b"\x08\x01");
+        drop(overdraft);
+        client.ask(GET, KEY).await;
+    });
+}
+
+#[test]
 fn unread_responses_hold_memory_until_the_client_is_disconnected() {
     run(async {
         let client = Client::new().await;
