@@ -19,6 +19,7 @@ use super::features::Models;
 use crate::connection::ANSWER_MS_MAX;
 use crate::mirror::Requests;
 use crate::patient::Patient;
+use crate::reshape::LINGER_MS;
 
 /// A node is excused for this long after its fault has ended.
 const RECOVERY_MS: u64 = 2_000;
@@ -54,6 +55,8 @@ pub(super) struct Scene {
     pub report: Report,
     /// By node: the requests that were sent before this time are excused.
     excused_until: Vec<Mono>,
+    /// The number of retired groups, and when it last rose.
+    retirements: (usize, Mono),
 }
 
 impl Scene {
@@ -67,6 +70,7 @@ impl Scene {
             oldest_wait: NEVER,
             models: Models::default(),
             report: Report::default(),
+            retirements: (0, Mono(0)),
         }
     }
 
@@ -87,6 +91,20 @@ impl Scene {
 
     pub fn is_excused(&self, node: usize, sent: Mono) -> bool {
         sent < self.excused_until[node]
+    }
+
+    pub fn note_retirements(&mut self) {
+        let Some(catalog) = self.patient.cluster.catalog() else { return };
+        let count = catalog.next_group as usize - catalog.groups.len();
+        if count > self.retirements.0 {
+            self.retirements = (count, self.now());
+        }
+    }
+
+    /// Whether a request may have outlasted its group, which then cannot tell its outcome. A server keeps a group without
+    /// slots for three times the default `request-timeout`. Here that time is shorter than one attempt at a frozen disk.
+    fn may_have_outlasted_group(&self, sent: Mono) -> bool {
+        self.retirements.1 > sent && self.now() >= sent.plus_millis(LINGER_MS / 4 * 3)
     }
 }
 
@@ -245,7 +263,7 @@ impl Client {
             if !["TRYAGAIN", "UNKNOWN", "NOSPACE", "EXECABORT"].iter().any(|code| text.starts_with(code)) {
                 return Err(self.violation(&format!("unexpected error: {text}")));
             }
-            if !is_excused {
+            if !(is_excused || (text.starts_with("UNKNOWN") && scene.may_have_outlasted_group(sent))) {
                 return Err(self.violation(&format!("no progress: {text:.40} after {waited_ms} ms")));
             }
         }
