@@ -94,6 +94,7 @@
 //! | `voter-leaves-with-the-rows` | the voters change before a majority of the new ones holds the rows |
 //! | `stale-condition-believed` | an answer from before an `Adopt` counts as proof of its rows |
 //! | `repair-begins-late` | a replica without a checkpoint halts if an entry commits before its repair begins |
+//! | `move-delays-start` | a starting node accepts no clients while a range moves to it |
 //! | `diverged-tail-ignored` | a candidate takes no entries from a replica without rows if their logs have diverged |
 //! | `cut-link-ignored` | the two ends of a cut link keep their leaderships |
 //! | `full-tables-ignored` | a node keeps its leaderships, and reports health, while its tables find no space |

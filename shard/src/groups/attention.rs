@@ -4,11 +4,11 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use pinion_wal::Mono;
+use pinion_wal::{Mono, planted};
 
 use super::env::Env;
 use super::{Groups, Member};
-use crate::group::Led;
+use crate::group::{Group, Led};
 use crate::{FIRST_DATA_GROUP, GroupId, Replies};
 
 /// Some of the groups of a core, by their places among its members.
@@ -121,8 +121,14 @@ impl Groups {
     /// The groups that keep this core from [being ready](Groups::is_ready).
     pub(super) fn unready(&self) -> impl Iterator<Item = GroupId> {
         let (timeless, full) = (self.env.word.is_forsaken(), self.env.wal.writable().is_err());
+        // A range job may take hours to bring a replica, and others can follow it. The group's voters serve meanwhile.
+        let is_arriving = |group: &Group| {
+            !group.has_joined()
+                && self.catalog().is_some_and(|it| it.job_of(group.id.0).is_some())
+                && !planted::is("move-delays-start")
+        };
         let is_ready = move |Member { group, .. }: &Member| {
-            group.is_ready(self.env.now.mono, timeless || (full && group.knows_slots()))
+            group.is_ready(self.env.now.mono, timeless || (full && group.knows_slots())) || is_arriving(group)
         };
         // A group without slots serves nobody.
         let has_slots = |id: &GroupId| {

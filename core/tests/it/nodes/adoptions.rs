@@ -196,10 +196,23 @@ fn a_replica_that_cannot_read_its_checkpoint_is_repaired() {
     }
 }
 
+/// M5: a node that starts during a series of moves may never see a moment without one.
+#[test]
+fn a_node_is_ready_throughout_a_move_to_it() {
+    let mut scene = filled(525, 4, 4, &[place(17, &[A, B, C])]);
+    let job = scene.begin(&place(17, &[A, B, D]));
+    let has_ended = scene.cluster.run_until(4 * MILLIS, |cluster| {
+        assert!(cluster.node(D).unwrap().serves());
+        !cluster.catalog().unwrap().jobs[&job].is_running()
+    });
+    assert!(has_ended && scene.stores_keys(D, 17));
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_of_adoptions_are_caught() {
-    let tests: [(&str, fn()); 4] = [
+    let tests: [(&str, fn()); 5] = [
+        ("move-delays-start", a_node_is_ready_throughout_a_move_to_it),
         ("logged-adoption-counts-as-copy", a_merge_promotes_only_replicas_that_hold_the_rows),
         ("voter-leaves-with-the-rows", voters_leave_only_when_a_majority_of_the_others_holds_the_rows),
         ("staged-without-own-rows", a_merge_waits_for_a_quorum_that_holds_both_ranges),
