@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use tokio::sync::Semaphore;
 
 /// A reservation up to this size is never refused. The limits on connections and calls bound their number.
 const SMALL_BYTES_MAX: usize = 4 << 10;
@@ -14,6 +15,9 @@ const SMALL_BYTES_MAX: usize = 4 << 10;
 const SPARE_BYTES_MIN: usize = 128 << 10;
 /// The unused buffers that a pool keeps beside its reservations.
 const SPARES_MAX: usize = 4;
+/// A unary gRPC call holds about 12 KiB beside its reservations, so the size of the pool limits their number too.
+const POOL_BYTES_PER_CALL: usize = 8 << 10;
+const CALLS_MAX: usize = 8192;
 
 /// A number of bytes. Clones share them, also across threads.
 #[derive(Clone)]
@@ -22,6 +26,8 @@ pub struct Pool(Arc<Shared>);
 struct Shared {
     bytes_max: usize,
     used: AtomicUsize,
+    #[cfg_attr(not(feature = "grpc"), expect(dead_code, reason = "only gRPC has such calls"))]
+    calls: Arc<Semaphore>,
     /// The oldest comes first.
     spares: Mutex<Vec<Vec<u8>>>,
 }
@@ -42,7 +48,8 @@ impl Pool {
     /// An unused pool.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
-        Self(Arc::new(Shared { bytes_max, used: AtomicUsize::new(0), spares: Mutex::default() }))
+        let calls = Arc::new(Semaphore::new((bytes_max / POOL_BYTES_PER_CALL).min(CALLS_MAX)));
+        Self(Arc::new(Shared { bytes_max, used: AtomicUsize::new(0), calls, spares: Mutex::default() }))
     }
 
     /// Its size.
@@ -55,6 +62,12 @@ impl Pool {
     #[must_use]
     pub fn used(&self) -> usize {
         self.0.used.load(Relaxed)
+    }
+
+    /// The places for the unary gRPC calls of all threads. Many small calls thus keep out no larger request.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn calls(&self) -> Arc<Semaphore> {
+        self.0.calls.clone()
     }
 
     /// Reserves memory that the caller can do without.

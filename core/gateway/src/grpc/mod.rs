@@ -71,11 +71,7 @@ use wire::{Connection, Messages, Response};
 const RESOURCE: &str = "grpc:kv";
 /// The calls of one connection. Further ones wait in the client.
 const STREAMS_MAX: u32 = 128;
-/// The unary calls of a thread.
-const CALLS_MAX: usize = 8192;
-/// What a unary call holds beside a large message: its task, its stream and its headers. This size is measured.
-const CALL_BYTES: usize = 12 << 10;
-/// The calls of a thread, for each other kind.
+/// The calls of a thread, for each kind other than unary calls.
 const OTHER_CALLS_MAX: usize = 1024;
 const METADATA_BYTES_MAX: u32 = 8 << 10;
 /// What a client may send ahead on one connection. One stream may use half of it.
@@ -140,9 +136,9 @@ impl Grpc {
             memory: store.pool(),
             directory,
             observer,
+            calls: Budget::shared(store.pool().calls(), "calls"),
             health: standard::Health::new(store),
             reflection: standard::reflection(),
-            calls: Budget::new(CALLS_MAX, "calls"),
             transactions: Budget::new(OTHER_CALLS_MAX, "open transactions"),
             watches: Budget::new(OTHER_CALLS_MAX, "watches and reflection streams"),
             health_checks: Budget::new(OTHER_CALLS_MAX, "health checks"),
@@ -239,8 +235,6 @@ impl Grpc {
         let messages = |body| Messages::new(connection, body, method.fields, bytes_max);
         match method.handler {
             Handler::Unary(unary) => {
-                let bytes = if matches!(unary, Unary::CheckHealth) { 0 } else { CALL_BYTES };
-                let _memory = self.memory.overdraw(bytes).map_err(kv::Error::from)?;
                 let mut messages = messages(request.into_body());
                 let response = until(deadline, pin!(self.unary(unary, &mut messages))).await?;
                 self.observe(method.name, Code::Ok, begun);

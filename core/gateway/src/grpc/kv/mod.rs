@@ -88,6 +88,10 @@ impl Budget {
         Self(Arc::new(Semaphore::new(amount)), name)
     }
 
+    pub const fn shared(places: Arc<Semaphore>, name: &'static str) -> Self {
+        Self(places, name)
+    }
+
     pub fn reserve(&self, amount: usize) -> Result<OwnedSemaphorePermit, Error> {
         let amount = u32::try_from(amount).unwrap_or(u32::MAX);
         self.0.clone().try_acquire_many_owned(amount).map_err(|_| Error::Overloaded(self.1))

@@ -360,15 +360,14 @@ fn a_watch_ends_with_its_client_its_deadline_or_its_rights() {
 }
 
 #[test]
-fn small_calls_count_in_the_pool_and_are_refused_last() {
+fn the_memory_limits_the_unary_calls() {
     run(async {
+        assert_eq!(crate::pool::Pool::new(32 << 20).calls().available_permits(), 4096);
         let client = Client::new().await;
-        let _full = client.grpc.memory.charge(BODIES_BYTES_MAX);
-        client.ask(PUT, PAIR).await;
-        let overdraft = client.grpc.memory.charge(BODIES_BYTES_MAX);
+        let other_threads = client.grpc.memory.calls().try_acquire_many_owned(8192).unwrap();
         assert_eq!(client.call(GET, &[KEY]).await.0, Code::Unavailable);
         assert_eq!(client.ask(HEALTH, b"").await, b"\x08\x01");
-        drop(overdraft);
+        drop(other_threads);
         client.ask(GET, KEY).await;
     });
 }
