@@ -10,9 +10,11 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use pinion_command::protocol::resp::reply::Value;
+use pinion_shard::GroupId;
 use pinion_turn::sim::{Cluster, ClusterClient};
 use pinion_wal::Mono;
 
+use super::REQUEST_TIMEOUT_MS;
 use super::Report;
 use super::faults::Fault;
 use super::features::Models;
@@ -57,6 +59,8 @@ pub(super) struct Scene {
     excused_until: Vec<Mono>,
     /// The number of retired groups, and when it last rose.
     retirements: (usize, Mono),
+    /// The version of the catalog in which they were counted.
+    counted_version: u64,
 }
 
 impl Scene {
@@ -71,6 +75,7 @@ impl Scene {
             models: Models::default(),
             report: Report::default(),
             retirements: (0, Mono(0)),
+            counted_version: 0,
         }
     }
 
@@ -94,8 +99,10 @@ impl Scene {
     }
 
     pub fn note_retirements(&mut self) {
-        let Some(catalog) = self.patient.cluster.catalog() else { return };
-        let count = catalog.next_group as usize - catalog.groups.len();
+        let newer = self.patient.cluster.catalog().filter(|it| it.version > self.counted_version);
+        let Some(catalog) = newer else { return };
+        self.counted_version = catalog.version;
+        let count = (0..catalog.next_group).filter(|&id| catalog.is_retired(GroupId(id))).count();
         if count > self.retirements.0 {
             self.retirements = (count, self.now());
         }
@@ -104,7 +111,8 @@ impl Scene {
     /// Whether a request may have outlasted its group, which then cannot tell its outcome. A server keeps a group without
     /// slots for three times the default `request-timeout`. Here that time is shorter than one attempt at a frozen disk.
     fn may_have_outlasted_group(&self, sent: Mono) -> bool {
-        self.retirements.1 > sent && self.now() >= sent.plus_millis(LINGER_MS / 4 * 3)
+        let waited_ms = self.now().nanos_since(sent) / 1_000_000;
+        self.retirements.1 > sent && (LINGER_MS / 4 * 3..REQUEST_TIMEOUT_MS).contains(&waited_ms)
     }
 }
 
@@ -263,7 +271,9 @@ impl Client {
             if !["TRYAGAIN", "UNKNOWN", "NOSPACE", "EXECABORT"].iter().any(|code| text.starts_with(code)) {
                 return Err(self.violation(&format!("unexpected error: {text}")));
             }
-            if !(is_excused || (text.starts_with("UNKNOWN") && scene.may_have_outlasted_group(sent))) {
+            if !is_excused && text.starts_with("UNKNOWN") && scene.may_have_outlasted_group(sent) {
+                scene.report.counts.add("outlasted_groups", 1);
+            } else if !is_excused {
                 return Err(self.violation(&format!("no progress: {text:.40} after {waited_ms} ms")));
             }
         }
