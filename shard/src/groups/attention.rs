@@ -8,6 +8,8 @@ use pinion_wal::{Mono, planted};
 
 use super::env::Env;
 use super::{Groups, Member};
+use crate::catalog::Job;
+use crate::catalog::settings::Kind;
 use crate::group::{Group, Led};
 use crate::{FIRST_DATA_GROUP, GroupId, Replies};
 
@@ -121,14 +123,9 @@ impl Groups {
     /// The groups that keep this core from [being ready](Groups::is_ready).
     pub(super) fn unready(&self) -> impl Iterator<Item = GroupId> {
         let (timeless, full) = (self.env.word.is_forsaken(), self.env.wal.writable().is_err());
-        // A range job may take hours to bring a replica, and others can follow it. The group's voters serve meanwhile.
-        let is_arriving = |group: &Group| {
-            !group.has_joined()
-                && self.catalog().is_some_and(|it| it.job_of(group.id.0).is_some())
-                && !planted::is("move-delays-start")
-        };
         let is_ready = move |Member { group, .. }: &Member| {
-            group.is_ready(self.env.now.mono, timeless || (full && group.knows_slots())) || is_arriving(group)
+            group.is_ready(self.env.now.mono, timeless || (full && group.knows_slots()))
+                || self.is_moving_here(group)
         };
         // A group without slots serves nobody.
         let has_slots = |id: &GroupId| {
@@ -140,6 +137,18 @@ impl Groups {
         let members = places.iter().map(|at| &self.members[at]);
         let replicas = members.filter(move |member| !member.sleep.is_asleep() && !is_ready(member));
         replicas.map(|member| member.group.id).chain(self.vacancies.unready()).filter(has_slots)
+    }
+
+    /// Whether a move is bringing this replica to a group that has its voters without it. Moves can follow each other for hours.
+    fn is_moving_here(&self, group: &Group) -> bool {
+        let brings_it = |job: &Job| {
+            job.hand_over.is_none()
+                && job.kind != Some(Kind::Repair)
+                && job.voters.as_ref().is_some_and(|it| it.nodes.contains(&self.env.layout.node.0))
+        };
+        !group.has_joined()
+            && self.catalog().and_then(|it| it.job_of(group.id.0)).is_some_and(|(_, job)| brings_it(job))
+            && !planted::is("move-delays-start")
     }
 
     /// One of the groups that keep this core from [being ready](Groups::is_ready), and how many they are, if none of them hears a leader:

@@ -208,6 +208,18 @@ fn a_node_is_ready_throughout_a_move_to_it() {
     assert!(has_ended && scene.stores_keys(D, 17));
 }
 
+/// M5
+#[test]
+fn a_split_does_not_make_a_replacement_ready_early() {
+    let mut scene = filled(526, 3, 4, &[]);
+    scene.cluster.replace(C);
+    assert!(scene.cluster.run_until(MILLIS, |cluster| cluster.node(C).is_some()));
+    scene.begin(&split(QUARTER + 1));
+    assert!(!scene.stores_keys(C, 17), "the copy is too fast");
+    assert!(scene.cluster.run_until(4 * MILLIS, |cluster| cluster.node(C).unwrap().serves()));
+    assert!(scene.core_of(C, 17).replica(GroupId(17)).unwrap().is_voter());
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_of_adoptions_are_caught() {
