@@ -359,6 +359,7 @@ fn a_watch_ends_with_its_client_its_deadline_or_its_rights() {
     });
 }
 
+/// O1
 #[test]
 fn the_memory_limits_the_unary_calls() {
     run(async {
