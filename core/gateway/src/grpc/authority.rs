@@ -18,6 +18,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::paced::Pace;
 use crate::service::Socket;
 
 const PREFACE_BYTES: usize = 24;
@@ -132,6 +133,7 @@ fn scan(unseen: &mut usize, bytes: &mut [u8]) -> usize {
 /// The server's side of an HTTP/2 connection. It holds at most one frame and one read.
 pub struct Masked {
     stream: Socket,
+    pace: Pace,
     unseen: usize,
     /// What was read and not passed on.
     held: Vec<u8>,
@@ -141,7 +143,7 @@ pub struct Masked {
 
 impl Masked {
     pub fn new(stream: Socket) -> Self {
-        Self { stream, unseen: PREFACE_BYTES, held: Vec::new(), scanned: 0 }
+        Self { stream, pace: Pace::default(), unseen: PREFACE_BYTES, held: Vec::new(), scanned: 0 }
     }
 }
 
@@ -153,7 +155,7 @@ impl AsyncRead for Masked {
     ) -> Poll<io::Result<()>> {
         let (this, start) = (self.get_mut(), buffer.filled().len());
         while this.scanned == 0 {
-            ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            ready!(this.pace.poll_read(&mut this.stream, context, buffer))?;
             let fresh = &mut buffer.filled_mut()[start..];
             let passed = if this.held.is_empty() { scan(&mut this.unseen, fresh) } else { 0 };
             let has_ended = fresh.is_empty();

@@ -64,7 +64,6 @@ use crate::service::Socket;
 use crate::{Server, Store};
 use kv::{Budget, Kv};
 use methods::{Access, Handler, Method, Streaming, Unary};
-use paced::Paced;
 use wire::{Connection, Messages, Response};
 
 /// The name of the keyspace in ACL rules.
@@ -295,10 +294,7 @@ impl Server for Grpc {
                 .max_send_buf_size(16 << 10)
                 .initial_connection_window_size(WINDOW_BYTES)
                 .initial_stream_window_size(WINDOW_BYTES / 2)
-                .serve_connection(
-                    TokioIo::new(authority::Masked::new(Box::new(Paced::new(stream)))),
-                    service,
-                );
+                .serve_connection(TokioIo::new(authority::Masked::new(stream)), service);
             let closed = async {
                 if timeout(IDLE_TIMEOUT, connection.close.notified()).await.is_err() && is_used.get() {
                     connection.close.notified().await;
