@@ -1,22 +1,26 @@
 //! Serves a protocol on HTTP/1.1 connections, within limits, to authenticated clients.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::TryFutureExt as _;
+use futures_util::future::{Either, LocalBoxFuture, poll_immediate, select};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::Directory;
 use crate::pool::{Pool, Reservation};
@@ -31,6 +35,8 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A connection that has ended is closed when its client has sent nothing for this long.
 const LINGER_SILENCE: Duration = Duration::from_secs(2);
+/// An evicted connection stays open for this long after its last response, in case a request is on its way.
+const EVICTION_GRACE: Duration = Duration::from_secs(1);
 const LINGER_BUFFER_BYTES: usize = 16 << 10;
 /// The size of a [`Pool`], unless the host has one.
 pub const BODIES_BYTES_MAX: usize = 64 << 20;
@@ -66,9 +72,10 @@ pub(crate) fn is_loopback(host: &str) -> bool {
     host.rsplit('.').next() == Some("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// Answers the requests of one connection until it ends.
+/// Answers the requests of one connection until it ends. After `eviction`, the next response is the last.
 pub(crate) async fn serve_connection<B, F>(
     mut stream: Socket,
+    eviction: LocalBoxFuture<'static, ()>,
     respond: impl Fn(hyper::Request<Incoming>) -> F,
 ) where
     B: Body<Error: std::error::Error + Send + Sync> + 'static,
@@ -76,8 +83,32 @@ pub(crate) async fn serve_connection<B, F>(
 {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
-    // hyper has answered a malformed request already.
-    let _ = builder.serve_connection(TokioIo::new(&mut stream), service_fn(respond)).await;
+    let (is_evicted, last_used) = (Cell::new(false), Cell::new(Instant::now()));
+    let service = service_fn(|request| {
+        respond(request).map_ok(|mut response| {
+            last_used.set(Instant::now());
+            if is_evicted.get() {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        })
+    });
+    let mut connection = builder.serve_connection(TokioIo::new(&mut stream), service);
+    let grace = async {
+        eviction.await;
+        is_evicted.set(true);
+        sleep_until(last_used.get() + EVICTION_GRACE).await;
+    };
+    // Errors are ignored, because hyper has answered a malformed request already.
+    if let Either::Right(_) = select(&mut connection, pin!(grace)).await {
+        Pin::new(&mut connection).graceful_shutdown();
+        // An idle connection ends at once, and has no input to discard.
+        if poll_immediate(&mut connection).await.is_some() {
+            return;
+        }
+        let _ = (&mut connection).await;
+    }
+    drop(connection);
     let _ = timeout(BODY_TIMEOUT, linger(stream)).await;
 }
 
@@ -159,14 +190,75 @@ impl<S: Service> Front<S> {
 
 impl<S: Service> Server for Front<S> {
     fn serve(self: Rc<Self>, stream: Socket, is_secure: bool) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move {
-            serve_connection(stream, move |request| self.clone().respond(request, is_secure)).await;
-        })
+        self.serve_until(stream, is_secure, Box::pin(std::future::pending()))
+    }
+
+    fn serve_until(
+        self: Rc<Self>,
+        stream: Socket,
+        is_secure: bool,
+        eviction: LocalBoxFuture<'static, ()>,
+    ) -> LocalBoxFuture<'static, ()> {
+        Box::pin(serve_connection(stream, eviction, move |request| self.clone().respond(request, is_secure)))
     }
 
     fn maintain(&self) -> LocalBoxFuture<'_, ()> {
         Box::pin(async {
             self.service.maintain().await;
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{DuplexStream, duplex};
+    use tokio::task::{JoinHandle, spawn_local};
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::memory::run;
+
+    /// A connection that is evicted after 10 seconds. The path of a request says how many seconds it takes.
+    fn connect() -> (DuplexStream, JoinHandle<()>) {
+        let (near, far) = duplex(1 << 10);
+        let respond = async |request: hyper::Request<Incoming>| {
+            sleep(Duration::from_secs(request.uri().path()[1..].parse().unwrap())).await;
+            Ok(hyper::Response::new(Full::new(Bytes::new())))
+        };
+        let eviction = Box::pin(sleep(Duration::from_secs(10)));
+        (near, spawn_local(serve_connection(Box::new(far), eviction, respond)))
+    }
+
+    /// Returns whether the response announces the end of the connection.
+    async fn ask(stream: &mut DuplexStream, seconds: u64) -> bool {
+        stream.write_all(format!("GET /{seconds} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
+        let mut response = Vec::with_capacity(1 << 10);
+        stream.read_buf(&mut response).await.unwrap();
+        let response = String::from_utf8(response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response:?}");
+        response.contains("connection: close")
+    }
+
+    #[test]
+    fn an_evicted_connection_that_is_idle_ends_at_once() {
+        run(async {
+            let (begun, (mut stream, served)) = (Instant::now(), connect());
+            assert!(!ask(&mut stream, 0).await);
+            served.await.unwrap();
+            assert_eq!(begun.elapsed().as_secs(), 10);
+        });
+    }
+
+    #[test]
+    fn an_evicted_connection_answers_a_request_that_is_running_or_on_its_way() {
+        run(async {
+            assert!(ask(&mut connect().0, 20).await);
+
+            let (mut stream, _) = connect();
+            sleep(Duration::from_millis(9700)).await;
+            assert!(!ask(&mut stream, 0).await);
+            sleep(Duration::from_millis(600)).await;
+            assert!(ask(&mut stream, 0).await);
+        });
     }
 }

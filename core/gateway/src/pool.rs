@@ -16,7 +16,7 @@ const SPARE_BYTES_MIN: usize = 128 << 10;
 /// The unused buffers that a pool keeps beside its reservations.
 const SPARES_MAX: usize = 4;
 /// A unary gRPC call holds about 12 KiB beside its reservations, so the size of the pool limits their number too.
-const POOL_BYTES_PER_CALL: usize = 8 << 10;
+const POOL_BYTES_PER_CALL: usize = 16 << 10;
 const CALLS_MAX: usize = 8192;
 
 /// A number of bytes. Clones share them, also across threads.

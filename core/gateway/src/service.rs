@@ -94,6 +94,17 @@ pub trait Server: 'static {
     /// Serves one connection until it ends. `is_secure` says whether it has TLS.
     fn serve(self: Rc<Self>, stream: Socket, is_secure: bool) -> LocalBoxFuture<'static, ()>;
 
+    /// The same, but after `eviction` it ends the connection as soon as that interrupts no request.
+    #[doc(hidden)]
+    fn serve_until(
+        self: Rc<Self>,
+        stream: Socket,
+        is_secure: bool,
+        _eviction: LocalBoxFuture<'static, ()>,
+    ) -> LocalBoxFuture<'static, ()> {
+        self.serve(stream, is_secure)
+    }
+
     /// Does the background work, for ever. It runs on every node at the same time.
     fn maintain(&self) -> LocalBoxFuture<'_, ()>;
 }

@@ -52,9 +52,9 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use crate::access::{Caller, Directory};
@@ -77,6 +77,9 @@ const METADATA_BYTES_MAX: u32 = 8 << 10;
 const WINDOW_BYTES: u32 = 256 << 10;
 /// A silent connection gets a ping after this time. One that has never made a call is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// An evicted connection checks this often whether its streams have ended.
+const STREAMS_POLL: Duration = Duration::from_secs(1);
 
 /// The gateway of one node.
 pub struct Grpc {
@@ -230,7 +233,8 @@ impl Grpc {
                 (&self.watches, wire::SMALL_BYTES_MAX)
             }
         };
-        let slot = slots.reserve(1)?;
+        let is_stream = !matches!(method.handler, Handler::Unary(_));
+        let slot = (slots.reserve(1)?, is_stream.then(|| connection.open_stream()));
         let messages = |body| Messages::new(connection, body, method.fields, bytes_max);
         match method.handler {
             Handler::Unary(unary) => {
@@ -274,16 +278,27 @@ impl Grpc {
 }
 
 impl Server for Grpc {
-    fn serve(self: Rc<Self>, stream: Socket, _is_secure: bool) -> LocalBoxFuture<'static, ()> {
+    fn serve(self: Rc<Self>, stream: Socket, is_secure: bool) -> LocalBoxFuture<'static, ()> {
+        self.serve_until(stream, is_secure, Box::pin(std::future::pending()))
+    }
+
+    fn serve_until(
+        self: Rc<Self>,
+        stream: Socket,
+        _is_secure: bool,
+        eviction: LocalBoxFuture<'static, ()>,
+    ) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
-            let connection = Rc::new(Connection { memory: self.memory.clone(), close: Notify::new() });
+            let connection = Rc::new(Connection::new(self.memory.clone()));
             let is_used = Cell::new(false);
             let service = service_fn(|request| {
                 is_used.set(true);
-                // hyper and tokio would copy the large future several times.
-                self.clone().respond(request, connection.clone()).boxed_local()
+                let (grpc, connection) = (self.clone(), connection.clone());
+                // The large future is allocated when the call begins. Many calls can wait for that, and most
+                // are then refused under overload.
+                async move { grpc.respond(request, connection).boxed_local().await }
             });
-            let served = http2::Builder::new(LocalExecutor)
+            let mut served = http2::Builder::new(LocalExecutor)
                 .timer(TokioTimer::new())
                 .auto_date_header(false)
                 .keep_alive_interval(IDLE_TIMEOUT)
@@ -300,8 +315,21 @@ impl Server for Grpc {
                     connection.close.notified().await;
                 }
             };
+            let evicted = async {
+                eviction.await;
+                // A stream may never end, and its client would need a second connection beside it.
+                while connection.has_streams() {
+                    sleep(STREAMS_POLL).await;
+                }
+            };
             // hyper has reported a protocol error to the client already.
-            select(pin!(served), pin!(closed)).await;
+            let serve = async {
+                if let Either::Right(_) = select(&mut served, pin!(evicted)).await {
+                    Pin::new(&mut served).graceful_shutdown();
+                    let _ = served.await;
+                }
+            };
+            select(pin!(serve), pin!(closed)).await;
         })
     }
 

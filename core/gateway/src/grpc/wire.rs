@@ -126,6 +126,23 @@ pub struct Connection {
     pub memory: Pool,
     /// Closes the connection.
     pub close: Notify,
+    /// Each streaming call holds a clone.
+    streams: Rc<()>,
+}
+
+impl Connection {
+    pub fn new(memory: Pool) -> Self {
+        Self { memory, close: Notify::new(), streams: Rc::default() }
+    }
+
+    /// Counts a streaming call until the result is dropped.
+    pub fn open_stream(&self) -> Rc<()> {
+        self.streams.clone()
+    }
+
+    pub fn has_streams(&self) -> bool {
+        Rc::strong_count(&self.streams) > 1
+    }
 }
 
 /// An encoded response. HTTP/2 drops it when it is sent.

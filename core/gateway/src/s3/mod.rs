@@ -274,9 +274,16 @@ impl S3 {
 
 impl Server for S3 {
     fn serve(self: Rc<Self>, stream: Socket, is_secure: bool) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move {
-            serve_connection(stream, move |request| self.clone().respond(request, is_secure)).await;
-        })
+        self.serve_until(stream, is_secure, Box::pin(std::future::pending()))
+    }
+
+    fn serve_until(
+        self: Rc<Self>,
+        stream: Socket,
+        is_secure: bool,
+        eviction: LocalBoxFuture<'static, ()>,
+    ) -> LocalBoxFuture<'static, ()> {
+        Box::pin(serve_connection(stream, eviction, move |request| self.clone().respond(request, is_secure)))
     }
 
     fn maintain(&self) -> LocalBoxFuture<'_, ()> {

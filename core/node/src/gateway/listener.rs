@@ -7,11 +7,10 @@ use std::time::Duration;
 use pinion_gateway::service::Socket;
 use rustls::ServerConfig;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_local;
 use tokio_rustls::TlsAcceptor;
 
-use super::Quota;
+use super::places::{Eviction, Place, Places};
 use crate::NodeError;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,9 +19,13 @@ const UNREAD_TIMEOUT_MS: u32 = 30_000;
 /// The pause after an accept has failed, most likely for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// The connections that can wait for a place. The kernel lowers it to `net.core.somaxconn`.
+const BACKLOG: i32 = 4096;
+
 /// Binds the port of the setting `NAME-port`, and returns its address too.
 pub(super) fn bind(name: &'static str, address: SocketAddr) -> Result<(TcpListener, SocketAddr), NodeError> {
     let bound = TcpListener::bind(address).and_then(|listener| {
+        rustix::net::listen(&listener, BACKLOG)?;
         listener.set_nonblocking(true)?;
         listener.local_addr().map(|address| (listener, address))
     });
@@ -30,13 +33,12 @@ pub(super) fn bind(name: &'static str, address: SocketAddr) -> Result<(TcpListen
 }
 
 /// A connection, and its place within the limit.
-type Accepted = (TcpStream, OwnedSemaphorePermit);
+type Accepted = (TcpStream, (Place, Eviction));
 
 struct Port {
     listener: TcpListener,
     threads: Vec<UnboundedSender<Accepted>>,
-    /// More connections wait to be accepted.
-    connections_max: usize,
+    places: Places,
 }
 
 /// The connections of a port that one thread serves.
@@ -47,10 +49,9 @@ pub(super) struct Share {
 }
 
 /// Hands the connections of a port to the threads in turn, for ever.
-async fn accept(Port { listener, threads, connections_max }: Port) {
+async fn accept(Port { listener, threads, places }: Port) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("a new runtime can poll one socket");
-    let (places, mut turns) = (Arc::new(Semaphore::new(connections_max)), threads.iter().cycle());
-    while let Ok(place) = places.clone().acquire_owned().await {
+    for thread in threads.iter().cycle() {
         let Ok(stream) = listener.accept().await.and_then(|(stream, _)| stream.into_std()) else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
@@ -58,15 +59,15 @@ async fn accept(Port { listener, threads, connections_max }: Port) {
         let _ = stream.set_nodelay(true);
         let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
         let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, UNREAD_TIMEOUT_MS);
-        let _ = turns.next().map(|thread| thread.send((stream, place)));
+        let _ = thread.send((stream, places.take().await));
     }
 }
 
 impl Share {
     /// Divides a port among the threads of a gateway.
-    pub fn divide(listener: TcpListener, quota: Quota) -> Vec<Self> {
-        let (senders, receivers): (Vec<_>, Vec<_>) = (0..quota.threads).map(|_| unbounded_channel()).unzip();
-        let mut port = Some(Port { listener, threads: senders, connections_max: quota.connections });
+    pub fn divide(listener: TcpListener, places: Places, threads: usize) -> Vec<Self> {
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..threads).map(|_| unbounded_channel()).unzip();
+        let mut port = Some(Port { listener, threads: senders, places });
         receivers.into_iter().map(|connections| Self { connections, port: port.take() }).collect()
     }
 
@@ -74,23 +75,23 @@ impl Share {
     pub async fn serve<F: Future<Output = ()>>(
         mut self,
         tls: Option<impl Fn() -> Option<Arc<ServerConfig>>>,
-        serve: impl Fn(Socket) -> F + Clone + 'static,
+        serve: impl Fn(Socket, Eviction) -> F + Clone + 'static,
     ) {
         if let Some(port) = self.port {
             spawn_local(accept(port));
         }
-        while let Some((stream, place)) = self.connections.recv().await {
+        while let Some((stream, (place, eviction))) = self.connections.recv().await {
             let Ok(stream) = tokio::net::TcpStream::from_std(stream) else { continue };
             let (serve, tls) = (serve.clone(), tls.as_ref().map(|config| config()));
             spawn_local(async move {
                 let _place = place;
-                let Some(tls) = tls else { return serve(Box::new(stream)).await };
+                let Some(tls) = tls else { return serve(Box::new(stream), eviction).await };
                 if let Some(config) = tls
                     && let Ok(Ok(stream)) =
                         tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream))
                             .await
                 {
-                    serve(Box::new(stream)).await;
+                    serve(Box::new(stream), eviction).await;
                 }
             });
         }

@@ -8,6 +8,7 @@
     allow(dead_code, unused_variables, unused_imports)
 )]
 
+mod budget;
 mod directory;
 mod host;
 mod lanes;
@@ -16,6 +17,7 @@ mod links;
 mod listener;
 mod metrics;
 mod objects;
+mod places;
 mod quota;
 pub mod records;
 
@@ -24,6 +26,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use budget::Budget;
+pub(super) use budget::memory_bytes;
 use directory::Accounts;
 use host::CoreHost;
 use listener::Share;
@@ -45,6 +49,7 @@ use pinion_host::observe::logging::NODE;
 use pinion_shard::Layout;
 use pinion_shard::members::Register;
 use pinion_wal::crypto::Keys;
+use places::{Eviction, Places};
 use prometheus_client::registry::Registry;
 use quota::Quota;
 pub(super) use quota::descriptors_wanted;
@@ -52,29 +57,6 @@ use tokio::task::{LocalSet, spawn_local};
 use tracing::warn;
 
 use super::NodeError;
-
-/// The requests of gateways get an eighth of the memory, up to this.
-const REQUEST_BYTES_MAX: u64 = 256 << 20;
-/// The largest requests need this much, also where that is more than their share.
-const POOL_BYTES_MIN: u64 = 32 << 20;
-
-fn request_bytes(config: &Config) -> u64 {
-    (config.memory_bytes / 8).min(REQUEST_BYTES_MAX)
-}
-
-/// The memory for the transfers of S3 objects.
-fn transfer_bytes(config: &Config) -> u64 {
-    request_bytes(config) / 2
-}
-
-/// The part of the setting `memory` that the cores leave to the gateways.
-pub(super) fn memory_bytes(config: &Config) -> u64 {
-    match &config.gateways.ports[..] {
-        [] => 0,
-        ports if ports.iter().all(|(name, _)| *name != "s3") => request_bytes(config),
-        _ => request_bytes(config) + transfer_bytes(config),
-    }
-}
 
 /// Reads the file of access keys, if there is one.
 pub(super) fn read_access_keys(path: Option<&Path>) -> Result<Option<AccessKeys>, String> {
@@ -115,9 +97,8 @@ struct Shared {
 impl Gateways {
     /// Binds their ports. Their connections and links get at most about `descriptors`.
     pub fn bind(config @ Config { gateways, .. }: &Config, descriptors: usize) -> Result<Self, NodeError> {
-        if !gateways.ports.is_empty() && request_bytes(config) < POOL_BYTES_MIN {
-            warn!(target: NODE, "overloaded gateways can exceed a memory budget this small. Raise memory to 256MiB or more");
-        }
+        let budget = Budget::new(config);
+        let (memory, share) = (places::Memory::new(budget.connection_bytes), gateways.ports.len() > 1);
         let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
         let bind = |&(name, port)| {
             let (listener, address) = listener::bind(name, SocketAddr::new(gateways.bind, port))?;
@@ -128,7 +109,9 @@ impl Gateways {
                     "gateway-threads is lowered to {threads} for the {name} gateway. Raise maxclients and the open file limit"
                 );
             }
-            Ok((name, quota, Share::divide(listener, quota), address))
+            let bytes_each = budget::bytes_per_connection(config, name);
+            let places = Places::new(name, quota.connections, memory.clone(), bytes_each, share);
+            Ok((name, quota, Share::divide(listener, places, threads), address))
         };
         let listeners = gateways.ports.iter().map(bind).collect::<Result<_, NodeError>>()?;
         Ok(Self {
@@ -137,7 +120,7 @@ impl Gateways {
             config: gateways.clone(),
             access_keys: Published::new(keys),
             metrics: Metrics::default(),
-            pool: Pool::new(request_bytes(config).max(POOL_BYTES_MIN) as usize),
+            pool: Pool::new(budget.request_bytes as usize),
             s3_quota: Quota::new(config, "s3", descriptors),
         })
     }
@@ -266,8 +249,9 @@ impl Shared {
             Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
             Some(config)
         };
-        spawn_local(
-            listener.serve(has_tls.then_some(tls), move |stream| server.clone().serve(stream, has_tls)),
-        );
+        let serve = move |stream, eviction: Eviction| {
+            server.clone().serve_until(stream, has_tls, Box::pin(async move { drop(eviction.await) }))
+        };
+        spawn_local(listener.serve(has_tls.then_some(tls), serve));
     }
 }

@@ -2,8 +2,8 @@
 
 use pinion_host::config::Config;
 
-/// The client connections of a thread. More wait to be accepted.
-const CONNECTIONS_MAX: usize = 1024;
+/// The client connections of a thread.
+pub(super) const CONNECTIONS_MAX: usize = 1024;
 const LINKS_MAX: usize = 256;
 const THREAD_DESCRIPTORS_MAX: usize = CONNECTIONS_MAX + LINKS_MAX;
 /// With fewer links, the requests for one group without a quorum can take all. A gateway rather has fewer threads.

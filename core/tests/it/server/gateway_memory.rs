@@ -14,9 +14,13 @@ use super::process::{Scratch, Server};
 const MEMORY_MIB: u64 = 256;
 
 fn start(scratch: &Scratch, gateway: &str) -> (Server, SocketAddr) {
+    start_with(scratch, gateway, MEMORY_MIB)
+}
+
+fn start_with(scratch: &Scratch, gateway: &str, memory_mib: u64) -> (Server, SocketAddr) {
     let (cpu, port) = (super::cpus(1).expect("a CPU"), format!("--{gateway}-port"));
     let server =
-        Server::start(scratch, &["--cores", &cpu, "--memory", &format!("{MEMORY_MIB}MiB"), &port, "0"]);
+        Server::start(scratch, &["--cores", &cpu, "--memory", &format!("{memory_mib}MiB"), &port, "0"]);
     let (_, rest) = server.said.split_once(" gateway on http://").expect("it says where");
     let address = rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");
     (server, address)
@@ -104,6 +108,19 @@ fn unread_responses_make_a_gateway_refuse_large_reads() {
     assert!((0..1000).any(|_| stall(address, &batch).0 == 200), "the memory does not return");
 }
 
+/// O1: each connection keeps the buffer of its largest request.
+#[test]
+fn connections_beyond_the_memory_replace_idle_ones() {
+    const SMALL_MIB: u64 = 96;
+    let scratch = Scratch::new("idle-connections");
+    let (server, address) = start_with(&scratch, "dynamodb", SMALL_MIB);
+    let headers = format!("X-Amz-Target: DynamoDB_20120810.ListTables\r\nX-Pad: {}\r\n", "x".repeat(60_000));
+    let list = request("POST /", &headers, "{}").replace("Connection: close", "Connection: keep-alive");
+    let idle = Vec::from_iter((0..800).map(|_| stall(address, &list)));
+    assert!(idle.iter().all(|(status, _)| *status == 200));
+    check_peak_of(&server, SMALL_MIB, "idle connections");
+}
+
 #[test]
 fn a_client_that_sends_its_whole_body_first_gets_the_refusal() {
     for (gateway, line, expected) in [("dynamodb", "POST /", 413), ("s3", "PUT /missing/key", 404)] {
@@ -141,7 +158,7 @@ fn slow_uploads_beyond_the_memory_are_refused_until_others_end() {
         stream.write_all(&upload.as_bytes()[..1000]).expect("it reads");
         stream
     };
-    let mut stalled = Vec::from_iter((0..800).map(begin));
+    let mut stalled = Vec::from_iter((0..450).map(begin));
     ok(address, &upload);
     stalled.iter_mut().for_each(|stream| stream.write_all(&[b'x'; 260_000]).expect("it reads"));
     assert!((0..1000).any(|_| stall(address, &upload).0 == 503), "none is refused");
@@ -176,7 +193,7 @@ fn grpc_connections_do_not_all_read_their_whole_window() {
         stream.write_all(&http2_frame(SETTINGS, 1, 0, b"")).expect("it reads");
         stream
     };
-    let mut streams = Vec::from_iter((0..800).map(connect));
+    let mut streams = Vec::from_iter((0..250).map(connect));
     // Two puts that each announce 1 MiB and send 112 KiB of it. A third call is complete, and is malformed.
     let fields = b"\x83\x86\x04\x0d/RawKV/RawPut\x01\x01a\x0f\x10\x10application/grpc";
     let begin =

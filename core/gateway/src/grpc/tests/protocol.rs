@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt as _};
@@ -92,13 +93,17 @@ async fn finish(response: hyper::Response<Incoming>) -> (Code, Vec<Vec<u8>>) {
 
 impl Client {
     async fn new() -> Self {
+        Self::evicted_after(Duration::MAX).await
+    }
+
+    async fn evicted_after(time: Duration) -> Self {
         let (memory, observed) = (Memory::new(1), Rc::new(RefCell::new(Vec::new())));
         let rights: Rights = Rc::new(Cell::new(&[Right::Read, Right::Write, Right::Manage]));
         let log = observed.clone();
         let observer = Box::new(move |name, status, _| log.borrow_mut().push((name, status)));
         let grpc = Grpc::new(memory.store(), Box::new(OneUser(rights.clone())), observer);
         let (near, far) = tokio::io::duplex(1 << 16);
-        spawn_local(grpc.clone().serve(Box::new(far), false));
+        spawn_local(grpc.clone().serve_until(Box::new(far), false, Box::pin(tokio::time::sleep(time))));
         let handshake =
             Builder::new(LocalExecutor).initial_stream_window_size(1 << 16).handshake(TokioIo::new(near));
         let (sender, connection) = handshake.await.unwrap();
@@ -363,9 +368,9 @@ fn a_watch_ends_with_its_client_its_deadline_or_its_rights() {
 #[test]
 fn the_memory_limits_the_unary_calls() {
     run(async {
-        assert_eq!(crate::pool::Pool::new(32 << 20).calls().available_permits(), 4096);
+        assert_eq!(crate::pool::Pool::new(32 << 20).calls().available_permits(), 2048);
         let client = Client::new().await;
-        let other_threads = client.grpc.memory.calls().try_acquire_many_owned(8192).unwrap();
+        let other_threads = client.grpc.memory.calls().try_acquire_many_owned(4096).unwrap();
         assert_eq!(client.call(GET, &[KEY]).await.0, Code::Unavailable);
         assert_eq!(client.ask(HEALTH, b"").await, b"\x08\x01");
         drop(other_threads);
@@ -387,6 +392,19 @@ fn unread_responses_hold_memory_until_the_client_is_disconnected() {
         client.ask(PUT, PAIR).await;
         client.memory.sleep(31_000).await;
         assert!(client.sender.is_closed() && client.grpc.memory.reserve(3 << 19).is_ok());
+    });
+}
+
+#[test]
+fn an_evicted_connection_ends_after_its_last_stream() {
+    run(async {
+        let client = Client::evicted_after(Duration::from_secs(10)).await;
+        let watch = client.send(WATCH, &framed(&[b"\x08\x01"]), false).await;
+        client.memory.sleep(20_000).await;
+        client.ask(PUT, PAIR).await;
+        drop(watch);
+        client.memory.sleep(2000).await;
+        assert!(client.sender.is_closed());
     });
 }
 

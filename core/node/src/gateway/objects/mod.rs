@@ -24,7 +24,8 @@ use tokio::task::spawn_local;
 use wire::{Callee, Dialer};
 
 use super::host::{Boxed, CoreHost};
-use super::{Quota, Shared, listener};
+use super::places::{Memory, Places};
+use super::{Budget, Quota, Shared, listener};
 use crate::NodeError;
 
 /// A blob store before its thread runs.
@@ -52,7 +53,7 @@ impl ObjectStore {
         if !has_port && !config.data_dir.join(DIRECTORY).exists() {
             return Ok(None);
         }
-        let pool = Pool::new(super::transfer_bytes(config) as usize);
+        let pool = Pool::new(Budget::new(config).transfer_bytes as usize);
         let failed =
             |cause| NodeError::System { what: "cannot create the directory of the S3 objects", cause };
         let (files, mut address, mut listener) =
@@ -92,15 +93,19 @@ impl ObjectStore {
             }
         });
         if let Some(listener) = listener {
-            let callee = Rc::new(Callee::new(blobs.clone(), pool, quota.connections));
+            let callee = Rc::new(Callee::new(blobs.clone(), pool));
+            // These connections have no buffers, and the pool counts their calls.
+            let places = Places::new("s3-peer", quota.connections, Memory::new(0), 0, false);
             let has_tls = live.newest().tls.node_identity.is_some();
             let tls = move || {
                 live.newest().tls.node_identity.as_ref().map(|identity| identity.accepting().config())
             };
             spawn_local(
-                listener::Share::divide(listener, quota)
+                listener::Share::divide(listener, places, 1)
                     .remove(0)
-                    .serve(has_tls.then_some(tls), move |stream| callee.clone().answer(stream)),
+                    .serve(has_tls.then_some(tls), move |stream, eviction| {
+                        callee.clone().answer(stream, eviction)
+                    }),
             );
         }
         blobs

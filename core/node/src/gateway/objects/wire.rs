@@ -7,10 +7,12 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use pinion_command::mesh::publish::Published;
 use pinion_command::protocol::endpoint::Endpoint;
 use pinion_gateway::blobs::{Blobs, Call, MESSAGE_BYTES_MAX};
@@ -19,9 +21,11 @@ use pinion_gateway::service::Socket;
 use pinion_host::config::Live;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+
+use crate::gateway::places::Eviction;
 
 /// The calls of other nodes that a node holds in memory.
 const CALLS_MAX: usize = 64;
@@ -54,27 +58,26 @@ pub(super) struct Callee {
     blobs: Rc<Blobs>,
     pool: Pool,
     calls: Semaphore,
-    /// Idle connections get half of the port's places, so that they keep out no call.
-    idle: Semaphore,
 }
 
 impl Callee {
-    pub fn new(blobs: Rc<Blobs>, pool: Pool, connections_max: usize) -> Self {
-        Self { blobs, pool, calls: Semaphore::new(CALLS_MAX), idle: Semaphore::new(connections_max / 2) }
+    pub fn new(blobs: Rc<Blobs>, pool: Pool) -> Self {
+        Self { blobs, pool, calls: Semaphore::new(CALLS_MAX) }
     }
 
-    /// Answers the calls on a connection.
-    pub async fn answer(self: Rc<Self>, mut stream: Socket) {
-        let mut idle = None;
-        while let Ok(Ok(())) = timeout(CALL_TIMEOUT, self.answer_one(&mut stream, idle)).await {
-            let Ok(place) = self.idle.try_acquire() else { return };
-            idle = Some(place);
+    /// Answers the calls on a connection. An eviction waits for the first call, because a caller repeats only later ones.
+    pub async fn answer(self: Rc<Self>, mut stream: Socket, mut eviction: Eviction) {
+        let mut head = timeout(CALL_TIMEOUT, stream.read_u64_le()).await;
+        while let Ok(Ok(lengths)) = head
+            && let Ok(Ok(())) = timeout(CALL_TIMEOUT, self.answer_one(&mut stream, lengths)).await
+            && let Either::Right((next, _)) =
+                select(&mut eviction, pin!(timeout(CALL_TIMEOUT, stream.read_u64_le()))).await
+        {
+            head = next;
         }
     }
 
-    async fn answer_one(&self, stream: &mut Socket, idle: Option<SemaphorePermit<'_>>) -> io::Result<()> {
-        let lengths = stream.read_u64_le().await?;
-        drop(idle);
+    async fn answer_one(&self, stream: &mut Socket, lengths: u64) -> io::Result<()> {
         let _permit = self.calls.acquire().await;
         let (head, body) = receive(stream, lengths).await?;
         let mut memory = self.pool.charge(body.len());

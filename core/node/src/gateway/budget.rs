@@ -1,0 +1,50 @@
+//! The part of the setting `memory` that the gateways get.
+
+use pinion_host::config::Config;
+
+use super::quota::{CONNECTIONS_MAX, threads_wanted};
+
+/// The largest requests need this much.
+const REQUEST_BYTES_MIN: u64 = 32 << 20;
+const REQUEST_BYTES_MAX: u64 = 256 << 20;
+
+/// The budgets of all gateways of a node.
+#[derive(Clone, Copy)]
+pub(super) struct Budget {
+    /// Requests, the data that they read, and unsent responses.
+    pub request_bytes: u64,
+    /// The buffers of client connections.
+    pub connection_bytes: u64,
+    /// The chunks of S3 objects.
+    pub transfer_bytes: u64,
+}
+
+/// What a busy connection holds outside the other budgets. These sizes are measured.
+pub(super) fn bytes_per_connection(config: &Config, gateway: &str) -> u64 {
+    let plain = if gateway == "grpc" { 128 << 10 } else { 64 << 10 };
+    if config.gateways.has_tls { plain + (32 << 10) } else { plain }
+}
+
+impl Budget {
+    pub fn new(config: &Config) -> Self {
+        let wanted = |(name, _): &(&str, u16)| {
+            (threads_wanted(config, name) * CONNECTIONS_MAX) as u64 * bytes_per_connection(config, name)
+        };
+        let eighth = config.memory_bytes / 8;
+        Self {
+            request_bytes: eighth.clamp(REQUEST_BYTES_MIN, REQUEST_BYTES_MAX),
+            connection_bytes: eighth.min(config.gateways.ports.iter().map(wanted).sum()),
+            transfer_bytes: eighth.min(REQUEST_BYTES_MAX) / 2,
+        }
+    }
+}
+
+/// What the cores leave to the gateways.
+pub(crate) fn memory_bytes(config: &Config) -> u64 {
+    let Budget { request_bytes, connection_bytes, transfer_bytes } = Budget::new(config);
+    match &config.gateways.ports[..] {
+        [] => 0,
+        ports if ports.iter().all(|(name, _)| *name != "s3") => request_bytes + connection_bytes,
+        _ => request_bytes + connection_bytes + transfer_bytes,
+    }
+}
