@@ -1,7 +1,7 @@
 //! The memory that the gateways of a node share.
 //!
 //! A reservation is refused while the *other* reservations fill the pool, so one of any size fits when it is alone.
-//! New requests are refused at half of the pool, so that the admitted ones can finish. Nothing waits for memory.
+//! New requests are refused at half of the pool or earlier, so that the admitted ones can finish. Nothing waits for memory.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,6 +25,8 @@ pub struct Pool(Arc<Shared>);
 
 struct Shared {
     bytes_max: usize,
+    /// New requests are refused from here on.
+    admitted_bytes_max: usize,
     used: AtomicUsize,
     #[cfg_attr(not(feature = "grpc"), expect(dead_code, reason = "only gRPC has such calls"))]
     calls: Arc<Semaphore>,
@@ -48,8 +50,19 @@ impl Pool {
     /// An unused pool.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
-        let calls = Arc::new(Semaphore::new((bytes_max / POOL_BYTES_PER_CALL).min(CALLS_MAX)));
-        Self(Arc::new(Shared { bytes_max, used: AtomicUsize::new(0), calls, spares: Mutex::default() }))
+        Self::at_least(bytes_max, 0)
+    }
+
+    /// A pool that admits as much as one of `bytes`, but has at least `least_bytes` for the admitted requests.
+    #[must_use]
+    pub fn at_least(bytes: usize, least_bytes: usize) -> Self {
+        Self(Arc::new(Shared {
+            bytes_max: bytes.max(least_bytes),
+            admitted_bytes_max: bytes / 2,
+            used: AtomicUsize::new(0),
+            calls: Arc::new(Semaphore::new((bytes / POOL_BYTES_PER_CALL).min(CALLS_MAX))),
+            spares: Mutex::default(),
+        }))
     }
 
     /// Its size.
@@ -126,7 +139,7 @@ impl Reservation {
 
     /// Adds bytes of a request that has not begun to run.
     pub(crate) fn admit(&mut self, bytes: usize) -> Result<(), Exhausted> {
-        self.grow_below(self.pool.bytes_max() / 2, bytes)
+        self.grow_below(self.pool.0.admitted_bytes_max, bytes)
     }
 
     fn grow_below(&mut self, others_max: usize, bytes: usize) -> Result<(), Exhausted> {
@@ -218,6 +231,15 @@ mod tests {
         assert_eq!(second.grow(1 << 19), Ok(()));
         let _write = pool.overdraw(1 << 20).unwrap();
         assert_eq!(pool.overdraw(1 << 20).err(), Some(Exhausted));
+    }
+
+    #[test]
+    fn the_least_size_of_a_pool_admits_no_further_requests() {
+        let pool = Pool::at_least(1 << 20, 4 << 20);
+        let _first = pool.charge(1 << 19);
+        assert_eq!(pool.charge(0).admit(1 << 19), Err(Exhausted));
+        let _read = pool.reserve(3 << 20).unwrap();
+        assert!(pool.reserve(1 << 20).is_ok());
     }
 
     #[test]

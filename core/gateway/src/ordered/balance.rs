@@ -139,9 +139,11 @@ impl Ordered {
     /// Reads a route from a name on, and divides that part into pieces. The last piece also takes the remainder.
     /// `None` if the part is small enough for a merge.
     async fn boundaries_for_size(&self, route: &Route, from: &[u8]) -> Result<Option<Vec<Vec<u8>>>, Error> {
+        // Beyond its end, the key of a route has only the tombstones of the records that splits have moved.
+        let end = Some(&route.end[..]).filter(|end| !end.is_empty());
         let piece = |from: &[u8], divisor: u32| Range {
             bytes_max: PIECE_BYTES / divisor,
-            ..Range::new(KEY, from, None, self.piece_records.get().div_ceil(divisor))
+            ..Range::new(KEY, from, end, self.piece_records.get().div_ceil(divisor))
         };
         let (mut range, mut boundaries, mut previous) = (piece(from, 1), Vec::new(), None::<Vec<u8>>);
         loop {

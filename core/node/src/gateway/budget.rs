@@ -1,18 +1,19 @@
 //! The part of the setting `memory` that the gateways get.
 
+use pinion_gateway::pool::Pool;
 use pinion_host::config::Config;
 
 use super::quota::{CONNECTIONS_MAX, threads_wanted};
 
-/// The largest requests need this much.
+/// The largest requests need this much, even if no other runs.
 const REQUEST_BYTES_MIN: u64 = 32 << 20;
 const REQUEST_BYTES_MAX: u64 = 256 << 20;
 
 /// The budgets of all gateways of a node.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
-    /// Requests, the data that they read, and unsent responses.
-    pub request_bytes: u64,
+    /// Requests, the data that they read, and unsent responses. The pool may be larger.
+    request_bytes: u64,
     /// The buffers of client connections.
     pub connection_bytes: u64,
     /// The chunks of S3 objects.
@@ -21,7 +22,11 @@ pub(super) struct Budget {
 
 /// What a busy connection holds outside the other budgets. These sizes are measured.
 pub(super) fn bytes_per_connection(config: &Config, gateway: &str) -> u64 {
-    let plain = if gateway == "grpc" { 128 << 10 } else { 64 << 10 };
+    let plain = match gateway {
+        "grpc" => 192 << 10,
+        "s3" => 64 << 10,
+        _ => 96 << 10,
+    };
     if config.gateways.has_tls { plain + (32 << 10) } else { plain }
 }
 
@@ -32,19 +37,32 @@ impl Budget {
         };
         let eighth = config.memory_bytes / 8;
         Self {
-            request_bytes: eighth.clamp(REQUEST_BYTES_MIN, REQUEST_BYTES_MAX),
+            request_bytes: eighth.min(REQUEST_BYTES_MAX),
             connection_bytes: eighth.min(config.gateways.ports.iter().map(wanted).sum()),
             transfer_bytes: eighth.min(REQUEST_BYTES_MAX) / 2,
         }
+    }
+
+    pub fn request_pool(self) -> Pool {
+        Pool::at_least(self.request_bytes as usize, REQUEST_BYTES_MIN as usize)
     }
 }
 
 /// What the cores leave to the gateways.
 pub(crate) fn memory_bytes(config: &Config) -> u64 {
     let Budget { request_bytes, connection_bytes, transfer_bytes } = Budget::new(config);
+    let request_bytes = request_bytes.max(REQUEST_BYTES_MIN);
     match &config.gateways.ports[..] {
         [] => 0,
         ports if ports.iter().all(|(name, _)| *name != "s3") => request_bytes + connection_bytes,
-        _ => request_bytes + connection_bytes + transfer_bytes,
+        _ => {
+            // Admitted transfers hold up to twice their pool beside their connections.
+            request_bytes + connection_bytes + 2 * transfer_bytes
+        }
     }
+}
+
+/// The least setting `memory` within which overloaded gateways stay. Below it, the program leaves them too little.
+pub(super) fn memory_bytes_needed(config: &Config) -> u64 {
+    (config.gateways.ports.len().min(2) as u64 * 128) << 20
 }

@@ -15,7 +15,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use tokio::sync::Notify;
 
 use super::lanes::Lane;
-use super::link::{Reply, command};
+use super::link::{Link, Reply, command};
 use super::links::Links;
 use super::records::{decode, encode};
 
@@ -86,8 +86,8 @@ impl CoreHost {
     /// Delivers the signals of all nodes.
     pub async fn receive_signals(self: Rc<Self>) {
         loop {
-            if let Ok(mut link) = self.links.connect()
-                && link.send(&command(&[b"SUBSCRIBE", self.channel.as_bytes()])).await.is_ok()
+            let subscribe = |link: &Link| link.send(command(&[b"SUBSCRIBE", self.channel.as_bytes()]));
+            if let Ok(mut link) = self.links.connect().inspect(subscribe)
                 && let Ok(Ok(_)) = link.receive(None).await
             {
                 self.signals.deliver_all();

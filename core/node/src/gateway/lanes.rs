@@ -13,7 +13,7 @@ use super::link::Reply;
 
 /// A batch is chosen from this many of the oldest calls of its lane.
 const WINDOW: usize = 64;
-/// A longer command is sent alone. So a batch fits into the buffer of a socket.
+/// A longer command is sent alone, so it is not copied and delays no other.
 const SHARED_BYTES_MAX: usize = 2 << 10;
 
 /// Commands that wait for the same things.

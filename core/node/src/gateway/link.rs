@@ -1,17 +1,11 @@
-//! A connection from a gateway to a core, over a socket pair.
+//! A connection from a gateway to a core, over a pipe in memory.
 
 use std::io::{self, ErrorKind};
 
 use pinion_command::protocol::resp::Protocol;
 use pinion_command::protocol::resp::reply::{Framer, Token};
 use pinion_gateway::pool::Reservation;
-use pinion_host::host::GATEWAY_ADDRESS;
-use pinion_host::host::linux::{Arrival, Siblings, Way};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
-
-/// The least room for a read, and the buffer that an idle link keeps.
-const READ_BYTES: usize = 8 << 10;
+use pinion_host::host::linux::{Pipe, Pipes};
 
 /// The strings and integers of a reply, or its error.
 pub(super) type Reply = Result<Vec<Vec<u8>>, String>;
@@ -35,38 +29,31 @@ pub(super) fn command(words: &[&[u8]]) -> Vec<u8> {
 
 /// After an error, or a future that was dropped, it must not be used again.
 pub(super) struct Link {
-    stream: UnixStream,
+    pipe: Pipe,
     framer: Framer,
-    /// The bytes received after the last reply.
+    /// Received bytes. The next reply begins at `start`.
     input: Vec<u8>,
+    start: usize,
 }
 
 impl Link {
-    pub fn connect(cores: &Siblings, clients_max: usize) -> io::Result<Self> {
-        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
-        if !cores.adopt(
-            Arrival { socket: theirs.into(), way: Way::Unix(GATEWAY_ADDRESS), name: None },
-            clients_max,
-        ) {
-            return Err(io::Error::other("maxclients is reached"));
-        }
-        ours.set_nonblocking(true)?;
-        let stream = UnixStream::from_std(ours)?;
-        Ok(Self { stream, framer: Framer::new(Protocol::Resp2), input: Vec::new() })
+    pub fn connect(pipes: &Pipes, clients_max: usize) -> io::Result<Self> {
+        let pipe = pipes.connect(clients_max).ok_or_else(|| io::Error::other("maxclients is reached"))?;
+        Ok(Self { pipe, framer: Framer::new(Protocol::Resp2), input: Vec::new(), start: 0 })
     }
 
     /// Whether the core has not closed it while it was idle.
     pub fn is_open(&self) -> bool {
-        self.stream.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        self.pipe.is_idle()
     }
 
-    pub async fn send(&mut self, commands: &[u8]) -> io::Result<()> {
-        self.stream.write_all(commands).await
+    pub fn send(&self, commands: Vec<u8>) {
+        self.pipe.send(commands);
     }
 
     /// The next reply or message. If `memory` cannot grow with it, it is discarded and counts as an error reply.
     pub async fn receive(&mut self, mut memory: Option<&mut Reservation>) -> io::Result<Reply> {
-        let (mut scanned, mut refusal) = (0, Ok(()));
+        let (mut scanned, mut refusal) = (self.start, Ok(()));
         let end = loop {
             let last = self.framer.advance(&self.input[scanned..])?;
             let len = last.unwrap_or(self.input.len() - scanned);
@@ -77,21 +64,24 @@ impl Link {
                 break scanned;
             }
             if let (Err(_), Some(memory)) = (refusal, &mut memory) {
-                (self.input, scanned) = (Vec::new(), 0);
+                (self.input, self.start, scanned) = (Vec::new(), 0, 0);
                 memory.clear();
             }
-            self.input.reserve(READ_BYTES);
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(ErrorKind::UnexpectedEof.into());
+            let bytes = self.pipe.receive().await.ok_or(ErrorKind::UnexpectedEof)?;
+            if self.input.is_empty() {
+                self.input = bytes;
+            } else {
+                scanned -= self.input.drain(..std::mem::take(&mut self.start)).len();
+                self.input.extend_from_slice(&bytes);
             }
         };
         let reply = match refusal {
-            Ok(()) => flatten(&self.input[..end]),
+            Ok(()) => flatten(&self.input[self.start..end]),
             Err(error) => Ok(Err(format!("OVERLOADED {error}"))),
         };
-        self.input.drain(..end);
-        if self.input.len() < READ_BYTES {
-            self.input.shrink_to(READ_BYTES);
+        self.start = end;
+        if end == self.input.len() {
+            (self.input, self.start) = (Vec::new(), 0);
         }
         reply
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use pinion_command::mesh::publish::Published;
 use pinion_gateway::pool::Reservation;
 use pinion_host::config::Live;
-use pinion_host::host::linux::Siblings;
+use pinion_host::host::linux::{Pipes, Siblings};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::{spawn_local, yield_now};
 
@@ -20,7 +20,7 @@ use super::link::{Link, Reply};
 const GATHERING_POLLS: usize = 6;
 
 pub(super) struct Links {
-    cores: Arc<Siblings>,
+    pipes: Pipes,
     live: Published<Live>,
     idle: RefCell<Vec<Link>>,
     lanes: RefCell<Lanes>,
@@ -28,17 +28,18 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Starts its task on the current thread.
+    /// Starts its tasks on the current thread.
     pub fn start(cores: Arc<Siblings>, live: Published<Live>, links_max: usize) -> Rc<Self> {
         let (idle, lanes) = (RefCell::default(), RefCell::new(Lanes::new(links_max)));
-        let links = Rc::new(Self { cores, live, idle, lanes, has_changed: Notify::new() });
+        let links = Rc::new(Self { pipes: Pipes::new(cores), live, idle, lanes, has_changed: Notify::new() });
+        spawn_local(links.pipes.clone().relay());
         spawn_local(links.clone().dispatch());
         links
     }
 
     /// A new link, which does not count against the limit.
     pub fn connect(&self) -> io::Result<Link> {
-        Link::connect(&self.cores, self.live.newest().clients.clients_max)
+        Link::connect(&self.pipes, self.live.newest().clients.clients_max)
     }
 
     /// Executes a command. The error of a link that fails counts as a reply.
@@ -88,8 +89,7 @@ impl Links {
         let mut commands = std::mem::take(&mut batch[0].command);
         commands.reserve(batch.iter().map(|call| call.command.len()).sum());
         batch.iter().for_each(|call| commands.extend_from_slice(&call.command));
-        link.send(&commands).await?;
-        drop(commands);
+        link.send(commands);
         for mut call in batch {
             let _ = call.caller.send(link.receive(call.reply_memory.as_mut()).await?);
         }

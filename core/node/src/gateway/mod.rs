@@ -95,9 +95,13 @@ struct Shared {
 }
 
 impl Gateways {
-    /// Binds their ports. Their connections and links get at most about `descriptors`.
+    /// Binds their ports. Their connections get at most about `descriptors`.
     pub fn bind(config @ Config { gateways, .. }: &Config, descriptors: usize) -> Result<Self, NodeError> {
-        let budget = Budget::new(config);
+        let (budget, needed) = (Budget::new(config), budget::memory_bytes_needed(config));
+        if config.memory_bytes < needed {
+            let mib = needed >> 20;
+            warn!(target: NODE, "overloaded gateways can exceed a memory budget this small. Raise memory to {mib}MiB or more");
+        }
         let (memory, share) = (places::Memory::new(budget.connection_bytes), gateways.ports.len() > 1);
         let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
         let bind = |&(name, port)| {
@@ -120,7 +124,7 @@ impl Gateways {
             config: gateways.clone(),
             access_keys: Published::new(keys),
             metrics: Metrics::default(),
-            pool: Pool::new(budget.request_bytes as usize),
+            pool: budget.request_pool(),
             s3_quota: Quota::new(config, "s3", descriptors),
         })
     }

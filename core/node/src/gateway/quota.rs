@@ -5,7 +5,6 @@ use pinion_host::config::Config;
 /// The client connections of a thread.
 pub(super) const CONNECTIONS_MAX: usize = 1024;
 const LINKS_MAX: usize = 256;
-const THREAD_DESCRIPTORS_MAX: usize = CONNECTIONS_MAX + LINKS_MAX;
 /// With fewer links, the requests for one group without a quorum can take all. A gateway rather has fewer threads.
 const THREAD_LINKS_MIN: usize = 16;
 /// A gateway gets at least this many connections and links.
@@ -35,24 +34,24 @@ pub(super) fn threads_wanted(config: &Config, gateway: &str) -> usize {
 /// The descriptors that the gateways take if the limit allows it.
 pub(crate) fn descriptors_wanted(config: &Config) -> usize {
     let (s3, others) = ports(config);
-    (s3 + others * config.gateway_threads()) * THREAD_DESCRIPTORS_MAX
+    (s3 + others * config.gateway_threads()) * CONNECTIONS_MAX
 }
 
 impl Quota {
     /// All ports get equal shares of `descriptors`, as far as they can use them.
-    /// Links count as clients too, and get at most a quarter of them.
+    /// Links count as clients, and get at most a quarter of them.
     pub fn new(config: &Config, gateway: &str, descriptors: usize) -> Self {
         let (s3, others) = ports(config);
-        let s3_share = descriptors.checked_div(s3 + others).unwrap_or(usize::MAX).min(THREAD_DESCRIPTORS_MAX);
+        let s3_share = descriptors.checked_div(s3 + others).unwrap_or(usize::MAX).min(CONNECTIONS_MAX);
         let share = if gateway == "s3" { s3_share } else { (descriptors - s3 * s3_share) / others };
         let clients = config.clients.clients_max / 4 / config.gateways.ports.len().max(1);
         Self::within(threads_wanted(config, gateway), share, clients)
     }
 
     fn within(threads_max: usize, descriptors: usize, clients: usize) -> Self {
-        let links = (descriptors / 3).min(clients).clamp(LEAST, threads_max * LINKS_MAX);
+        let links = clients.clamp(LEAST, threads_max * LINKS_MAX);
         let threads = (links / THREAD_LINKS_MIN).clamp(1, threads_max);
-        let connections = descriptors.saturating_sub(links).clamp(LEAST, threads * CONNECTIONS_MAX);
+        let connections = descriptors.clamp(LEAST, threads * CONNECTIONS_MAX);
         Self { threads, connections, links: links / threads }
     }
 }
@@ -64,9 +63,9 @@ mod tests {
     #[test]
     fn low_limits_cost_threads_before_a_thread_lacks_links() {
         let quota = |threads, connections, links| Quota { threads, connections, links };
-        assert_eq!(Quota::within(8, 8 * THREAD_DESCRIPTORS_MAX, 2500), quota(8, 8192, 256));
-        assert_eq!(Quota::within(8, 300, 2500), quota(6, 200, 16));
-        assert_eq!(Quota::within(8, 51, 2500), quota(1, 34, 17));
-        assert_eq!(Quota::within(8, 8 * THREAD_DESCRIPTORS_MAX, 0), quota(1, 1024, LEAST));
+        assert_eq!(Quota::within(8, 8192, 2500), quota(8, 8192, 256));
+        assert_eq!(Quota::within(8, 300, 100), quota(6, 300, 16));
+        assert_eq!(Quota::within(8, 51, 17), quota(1, 51, 17));
+        assert_eq!(Quota::within(8, 8192, 0), quota(1, 1024, LEAST));
     }
 }

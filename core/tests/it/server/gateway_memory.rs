@@ -111,7 +111,7 @@ fn unread_responses_make_a_gateway_refuse_large_reads() {
 /// O1: each connection keeps the buffer of its largest request.
 #[test]
 fn connections_beyond_the_memory_replace_idle_ones() {
-    const SMALL_MIB: u64 = 96;
+    const SMALL_MIB: u64 = 128;
     let scratch = Scratch::new("idle-connections");
     let (server, address) = start_with(&scratch, "dynamodb", SMALL_MIB);
     let headers = format!("X-Amz-Target: DynamoDB_20120810.ListTables\r\nX-Pad: {}\r\n", "x".repeat(60_000));
@@ -193,7 +193,7 @@ fn grpc_connections_do_not_all_read_their_whole_window() {
         stream.write_all(&http2_frame(SETTINGS, 1, 0, b"")).expect("it reads");
         stream
     };
-    let mut streams = Vec::from_iter((0..250).map(connect));
+    let mut streams = Vec::from_iter((0..170).map(connect));
     // Two puts that each announce 1 MiB and send 112 KiB of it. A third call is complete, and is malformed.
     let fields = b"\x83\x86\x04\x0d/RawKV/RawPut\x01\x01a\x0f\x10\x10application/grpc";
     let begin =

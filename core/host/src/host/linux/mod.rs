@@ -5,7 +5,7 @@
 //!
 //! | step of a turn | what happens |
 //! |---|---|
-//! | gather | completions become events, or end disk operations; messages and handed connections are taken |
+//! | gather | completions become events, or end disk operations; messages, handed connections and the requests of pipes are taken |
 //! | turn | the time is sampled, then the machine runs |
 //! | carry out | disk submissions, sends, closes and messages are queued, and the disk is started if many sends would hold it up; buffers are lent back |
 //! | background | if the machine has work that nobody waits for: what is queued is submitted, then slices of it run until there is news |
@@ -21,6 +21,7 @@ mod error;
 mod listener;
 mod net;
 mod pinning;
+mod pipe;
 mod ring;
 mod siblings;
 mod socket_file;
@@ -50,6 +51,8 @@ use pinion_shard::CoreId;
 use pinion_wal::disk::{Disk, Driver, run_until};
 use pinion_wal::task::Tasks;
 use pinion_wal::{Mono, Ticks};
+#[doc(hidden)]
+pub use pipe::{Pipe, Pipes};
 pub use ring::{Choice, choose_backend, missing_operations};
 use ring::{Completion, Op, Ring, Wait};
 pub use siblings::Siblings;
@@ -393,6 +396,9 @@ impl Host {
         if self.has_news() {
             self.take_news();
         }
+        if self.net.has_listed_pipes() {
+            (0..self.net.poll_pipes(&mut self.inbox)).for_each(|_| self.siblings.gone(self.core));
+        }
         self.handshake_due = self.net.shake_hands(&mut self.ring, &mut self.inbox);
         self.end_watch(Stall::CarryOut);
         self.inbox.set_received_at_ticks(self.watched_ticks);
@@ -509,6 +515,11 @@ impl Host {
         for arrival in self.siblings.take_handed(self.core) {
             self.open(arrival);
         }
+        for pipe in self.siblings.take_announced(self.core) {
+            if !self.net.list_pipe(pipe, self.stop_seen, &mut self.inbox) {
+                self.siblings.gone(self.core);
+            }
+        }
     }
 
     /// Does what the outbox says; answers how many sends were among it.
@@ -541,6 +552,13 @@ impl Host {
         inbox.clear(|message| outbox.recycle(message), |slab, buffer| ring.lend(slab, buffer));
         ring.publish_buffers();
         self.net.feed_starved(&mut self.ring);
+        if self.net.has_pipes_to_wake() {
+            // A woken thread may preempt this one, and the disk should work meanwhile.
+            if self.ring.has_queued() {
+                self.ring.submit();
+            }
+            self.net.wake_pipes();
+        }
         sends
     }
 
@@ -573,7 +591,8 @@ impl Host {
         let deadlines =
             [self.outbox.take_deadline(), self.net.cut_lingering(self.now), retry, self.handshake_due];
         let deadline = deadlines.into_iter().flatten().min();
-        if self.outbox.take_run_again() || self.net.has_handshakes() || self.net.has_long_sends() {
+        let has_work = self.net.has_handshakes() || self.net.has_long_sends() || self.net.has_listed_pipes();
+        if self.outbox.take_run_again() || has_work {
             return self.enter_ring(Wait::No);
         }
         if self.mesh.is_waiting() {

@@ -5,6 +5,7 @@
 #![expect(unsafe_code, reason = "the kernel reads what is sent, and writes what is asked")]
 
 mod handshakes;
+mod pipes;
 mod secure;
 
 use std::collections::VecDeque;
@@ -56,6 +57,7 @@ pub struct Net {
     /// Connections that were broken, until it is told, and whether because their clients take nothing.
     broken: Vec<(ConnId, bool)>,
     secure: Secure,
+    pipes: pipes::Pending,
     /// The time, as of the last look at completions.
     now: Mono,
     /// The `socket-timestamps` setting.
@@ -68,6 +70,8 @@ pub struct Net {
 struct Slot {
     generation: u32,
     conn: Option<Conn>,
+    /// A slot has a socket or a pipe, never both.
+    pipe: Option<pipes::End>,
     /// Whether the machine knows of the connection that is being closed.
     told: bool,
     /// Whether it was a client's.
@@ -186,13 +190,8 @@ impl Net {
             return false;
         }
         let told = tls.is_none();
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot::default());
-            u32::try_from(self.slots.len() - 1).expect("connections are counted in 32 bits")
-        });
-        let place = &mut self.slots[slot as usize];
-        let conn = ConnId { slot, generation: place.generation };
-        place.conn = Some(Conn {
+        let conn = self.new_conn();
+        self.slots[conn.slot as usize].conn = Some(Conn {
             socket,
             of_client: way.is_of_clients(),
             tls,
@@ -219,8 +218,26 @@ impl Net {
         true
     }
 
+    /// Takes an empty slot.
+    fn new_conn(&mut self) -> ConnId {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(Slot::default());
+            u32::try_from(self.slots.len() - 1).expect("connections are counted in 32 bits")
+        });
+        ConnId { slot, generation: self.slots[slot as usize].generation }
+    }
+
+    fn free_slot(&mut self, conn: ConnId) {
+        self.slots[conn.slot as usize] =
+            Slot { generation: conn.generation.wrapping_add(1), ..Slot::default() };
+        self.free.push(conn.slot);
+    }
+
     /// Queues bytes to be sent.
     pub fn send(&mut self, conn: ConnId, buffer: Vec<u8>, ring: &mut Ring, outbox: &mut Outbox) {
+        if let Some((pipe, pending)) = self.pipe(conn) {
+            return pipe.send(buffer, pending, outbox);
+        }
         let Some(state) = self.get(conn) else { return outbox.recycle(buffer) };
         assert_eq!(state.close, Close::No, "connection {conn} sends after its close");
         if state.broken {
@@ -239,6 +256,9 @@ impl Net {
 
     /// Stops receiving.
     pub fn pause(&mut self, conn: ConnId, ring: &mut Ring) {
+        if let Some((pipe, _)) = self.pipe(conn) {
+            return pipe.pause();
+        }
         let Some(state) = self.get(conn) else { return };
         state.wanted = false;
         Self::cancel_receive(conn, state, ring);
@@ -246,6 +266,9 @@ impl Net {
 
     /// Receives again.
     pub fn resume(&mut self, conn: ConnId, ring: &mut Ring) {
+        if let Some((pipe, pending)) = self.pipe(conn) {
+            return pipe.resume(pending);
+        }
         let Some(state) = self.get(conn) else { return };
         state.wanted = true;
         self.arm(conn, ring);
@@ -253,6 +276,9 @@ impl Net {
 
     /// Closes after what is queued was sent.
     pub fn close(&mut self, conn: ConnId, now: Mono, ring: &mut Ring) {
+        if let Some((pipe, pending)) = self.pipe(conn) {
+            return pipe.close(pending);
+        }
         let Some(state) = self.get(conn) else { return };
         if state.close != Close::No {
             return;
@@ -268,6 +294,10 @@ impl Net {
 
     /// Breaks a connection if its client has taken nothing since the last call.
     pub fn break_idle(&mut self, conn: ConnId) {
+        if let Some((pipe, pending)) = self.pipe(conn).filter(|(pipe, _)| pipe.is_stalled()) {
+            pipe.cut(pending);
+            return self.broken.push((conn, true));
+        }
         let Some(state) = self.get(conn) else { return };
         if state.takes_more() || state.sending.is_none() || state.broken || state.close != Close::No {
             return;
@@ -278,7 +308,9 @@ impl Net {
 
     /// Drops what is queued for a connection, and lets nothing more reach its client.
     pub fn cut(&mut self, conn: ConnId) {
-        if let Some(state) = self.get(conn) {
+        if let Some((pipe, pending)) = self.pipe(conn) {
+            pipe.cut(pending);
+        } else if let Some(state) = self.get(conn) {
             state.cut();
         }
     }
@@ -290,15 +322,18 @@ impl Net {
         }
     }
 
-    /// Starts to close every connection.
+    /// Starts to close every connection. Pipes end at once, and must not be polled afterwards.
     pub fn close_all(&mut self, now: Mono, ring: &mut Ring) {
         for slot in 0..self.slots.len() {
-            if self.slots[slot].conn.is_some() {
-                let generation = self.slots[slot].generation;
-                let slot = u32::try_from(slot).expect("connections are counted in 32 bits");
-                self.close(ConnId { slot, generation }, now, ring);
+            let generation = self.slots[slot].generation;
+            let slot = u32::try_from(slot).expect("connections are counted in 32 bits");
+            let conn = ConnId { slot, generation };
+            self.close(conn, now, ring);
+            if self.pipe(conn).is_some() {
+                self.free_slot(conn);
             }
         }
+        self.wake_pipes();
     }
 
     /// Cuts closing connections whose peers do not take what is left, and answers when the next is due.
@@ -454,14 +489,13 @@ impl Net {
     /// The kernel has closed a socket. Answers whether it was a client's.
     pub fn closed(&mut self, completion: Completion, inbox: &mut Inbox) -> bool {
         let conn = self.conn_of(completion.token);
-        let slot = &mut self.slots[conn.slot as usize];
-        assert!(slot.conn.is_none(), "connection {conn} was closed and still has a socket");
-        slot.generation = slot.generation.wrapping_add(1);
-        self.free.push(conn.slot);
-        if slot.told {
+        let Slot { conn: ref socket, told, of_client, .. } = self.slots[conn.slot as usize];
+        assert!(socket.is_none(), "connection {conn} was closed and still has a socket");
+        self.free_slot(conn);
+        if told {
             inbox.push(Event::Closed { conn });
         }
-        slot.of_client
+        of_client
     }
 
     fn get(&mut self, conn: ConnId) -> Option<&mut Conn> {

@@ -11,7 +11,7 @@ use pinion_command::mesh::{Parking, chore};
 use pinion_shard::CoreId;
 use rustix::event::{EventfdFlags, eventfd};
 
-use super::Arrival;
+use super::{Arrival, pipe};
 use crate::host::Clock;
 
 /// A core hands a connection away only if it has this many more than the core with the fewest.
@@ -41,6 +41,9 @@ struct Member {
     conns: AtomicUsize,
     handed: Mutex<Vec<Arrival>>,
     handed_count: AtomicUsize,
+    /// The pipes that have news for it.
+    announced: Mutex<Vec<Arc<pipe::Shared>>>,
+    announced_count: AtomicUsize,
     /// Answers to its chores.
     answers: Mutex<Vec<(u32, Vec<u8>)>>,
     answer_count: AtomicUsize,
@@ -56,6 +59,8 @@ impl Siblings {
                 conns: AtomicUsize::new(0),
                 handed: Mutex::default(),
                 handed_count: AtomicUsize::new(0),
+                announced: Mutex::default(),
+                announced_count: AtomicUsize::new(0),
                 answers: Mutex::default(),
                 answer_count: AtomicUsize::new(0),
             })
@@ -174,15 +179,40 @@ impl Siblings {
         let member = &self.members[usize::from(to.0)];
         member.handed.lock().unwrap_or_else(PoisonError::into_inner).push(arrival);
         member.handed_count.fetch_add(1, Ordering::Release);
-        if self.parking[usize::from(to.0)].must_wake() {
-            self.ring_bell(usize::from(to.0));
+        self.wake(to);
+    }
+
+    /// Wakes a core if it sleeps.
+    pub(super) fn wake(&self, core: CoreId) {
+        if self.parking[usize::from(core.0)].must_wake() {
+            self.ring_bell(usize::from(core.0));
         }
+    }
+
+    /// Tells a core that a pipe has news. It does not [wake](Siblings::wake) the core.
+    pub(super) fn announce(&self, to: CoreId, pipe: Arc<pipe::Shared>) {
+        let member = &self.members[usize::from(to.0)];
+        let mut announced = member.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        announced.push(pipe);
+        member.announced_count.store(announced.len(), Ordering::Release);
+    }
+
+    /// Takes the pipes that were announced to `core`.
+    pub(super) fn take_announced(&self, core: CoreId) -> Vec<Arc<pipe::Shared>> {
+        let member = &self.members[usize::from(core.0)];
+        if member.announced_count.load(Ordering::Acquire) == 0 {
+            return Vec::new();
+        }
+        let mut announced = member.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        member.announced_count.store(0, Ordering::Release);
+        std::mem::take(&mut *announced)
     }
 
     /// Whether something other than a message waits for `core`: a connection, the wish to stop, or that it may listen.
     pub(super) fn has_news(&self, core: CoreId, stop_seen: bool, closed: bool) -> bool {
         let member = &self.members[usize::from(core.0)];
         member.handed_count.load(Ordering::Acquire) > 0
+            || member.announced_count.load(Ordering::Acquire) > 0
             || member.answer_count.load(Ordering::Acquire) > 0
             || (!stop_seen && self.is_stopping())
             || (closed && self.is_open())

@@ -4,6 +4,7 @@
 )]
 
 mod long;
+mod pipes;
 mod tls;
 
 use std::io::{Read, Write};
