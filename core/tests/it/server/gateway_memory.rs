@@ -8,19 +8,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value as Json, json};
 
 use super::admin::get;
-use super::memory::check_peak_of;
+use super::memory::{check_peak_of, status};
 use super::process::{Scratch, Server};
 
 const MEMORY_MIB: u64 = 256;
 
 fn start(scratch: &Scratch, gateway: &str) -> (Server, SocketAddr) {
-    start_with(scratch, gateway, MEMORY_MIB)
-}
-
-fn start_with(scratch: &Scratch, gateway: &str, memory_mib: u64) -> (Server, SocketAddr) {
     let (cpu, port) = (super::cpus(1).expect("a CPU"), format!("--{gateway}-port"));
     let server =
-        Server::start(scratch, &["--cores", &cpu, "--memory", &format!("{memory_mib}MiB"), &port, "0"]);
+        Server::start(scratch, &["--cores", &cpu, "--memory", &format!("{MEMORY_MIB}MiB"), &port, "0"]);
     let (_, rest) = server.said.split_once(" gateway on http://").expect("it says where");
     let address = rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");
     (server, address)
@@ -108,17 +104,17 @@ fn unread_responses_make_a_gateway_refuse_large_reads() {
     assert!((0..1000).any(|_| stall(address, &batch).0 == 200), "the memory does not return");
 }
 
-/// O1: each connection keeps the buffer of its largest request.
+/// O1: an eighth of the memory has room for 341 connections.
 #[test]
 fn connections_beyond_the_memory_replace_idle_ones() {
-    const SMALL_MIB: u64 = 128;
     let scratch = Scratch::new("idle-connections");
-    let (server, address) = start_with(&scratch, "dynamodb", SMALL_MIB);
-    let headers = format!("X-Amz-Target: DynamoDB_20120810.ListTables\r\nX-Pad: {}\r\n", "x".repeat(60_000));
-    let list = request("POST /", &headers, "{}").replace("Connection: close", "Connection: keep-alive");
+    let (server, address) = start(&scratch, "dynamodb");
+    let count_open =
+        || std::fs::read_dir(format!("/proc/{}/fd", server.process_id())).expect("it runs").count();
+    let (list, others) = (operation("ListTables", "{}").replace("close", "keep-alive"), count_open());
     let idle = Vec::from_iter((0..800).map(|_| stall(address, &list)));
     assert!(idle.iter().all(|(status, _)| *status == 200));
-    check_peak_of(&server, SMALL_MIB, "idle connections");
+    assert!(count_open() < others + 400, "{} descriptors are open", count_open());
 }
 
 #[test]
@@ -201,6 +197,7 @@ fn grpc_connections_do_not_all_read_their_whole_window() {
     let put = |id| [begin(id), http2_frame(DATA, 0, id, &[0; 16 << 10]).repeat(7)].concat();
     let calls = [put(1), put(3), http2_frame(HEADERS, 5, 5, fields)].concat();
     let process = Pid::from_raw(server.process_id().cast_signed()).expect("it runs");
+    let before_kib = status(&server, "VmRSS");
     kill_process(process, Signal::STOP).expect("it runs");
     let send_what_fits = |stream: &mut TcpStream| {
         stream.set_nonblocking(true).expect("it is open");
@@ -214,8 +211,8 @@ fn grpc_connections_do_not_all_read_their_whole_window() {
         stream.write_all(&calls[sent..]).expect("it reads");
         while await_frame(stream, HEADERS) != 5 {}
     }
-    // The cache and the memtables are empty, and their budgets are not the gateway's to use.
-    check_peak_of(&server, MEMORY_MIB / 5 * 4, "full windows");
+    let kib_each = (status(&server, "VmHWM") - before_kib) / streams.len() as u64;
+    assert!(kib_each < 112, "each connection has added {kib_each} KiB");
 }
 
 /// Skips HTTP/2 frames up to one of this kind, and returns its stream.

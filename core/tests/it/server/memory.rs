@@ -112,7 +112,7 @@ fn ask_and_read_nothing(server: &Server) -> Vec<TcpStream> {
     (0..120).map(ask).collect()
 }
 
-fn status(server: &Server, field: &str) -> u64 {
+pub(super) fn status(server: &Server, field: &str) -> u64 {
     let path = format!("/proc/{}/status", server.process_id());
     let text = std::fs::read_to_string(path).expect("the server runs");
     let line = text.lines().find_map(|line| line.strip_prefix(field)).expect("the kernel tells it");
