@@ -115,6 +115,7 @@
 //! | `failed-checkpoint-ignored` | a core judges its disk only by its log, its flushes and its reads |
 //! | `unheard-voter-written-off` | a new leader abandons a hand-over before a healthy voter has answered |
 //! | `full-disk-made-heir` | a leader that leaves its group keeps handing it to a voter with a full disk |
+//! | `lagging-heir-awaited` | a leader with a full disk waits for a voter that needs its snapshot, although another has caught up |
 //! | `unstaged-leader-stays` | a range stays fenced because only the leader of the target lacks its rows |
 //! | `hopeless-fence` | a hand-over pauses its source although no quorum can make a checkpoint |
 //! | `failing-tables-ignored` | a core whose flushes fail with I/O errors keeps its leaderships |

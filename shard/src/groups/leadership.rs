@@ -176,10 +176,16 @@ impl Leadership {
     }
 
     /// The voter that can take over and has the lowest handicap, if that is below this core's.
+    /// A leader with a faulty disk prefers one that has caught up, because it may be unable to send a snapshot.
     fn fitter_voter(&self, group: &Group, env: &Env) -> Option<(Handicap, ReplicaId)> {
+        let is_stuck = |voter| {
+            self.handicap == Handicap::DISK
+                && !group.has_caught_up(voter)
+                && !crate::planted::is("lagging-heir-awaited")
+        };
         Self::voters_below(group, self.handicap)
             .filter(|&(_, voter)| group.has_heard(voter, env.now.mono) && group.has_rows(voter))
-            .min_by_key(|&(handicap, voter)| (handicap, !group.may_succeed(voter)))
+            .min_by_key(|&(handicap, voter)| (is_stuck(voter), handicap, !group.may_succeed(voter)))
     }
 
     fn is_worse(&self, group: &Group, voter: ReplicaId) -> bool {

@@ -250,10 +250,11 @@ fn splits_succeed_while_a_replica_of_their_source_is_in_repair() {
     assert_eq!(scene.ask(2, "STRLEN {a}0"), ":20000");
 }
 
-/// D6
+/// D6, O9. A drained node declines to lead, like one whose disk was slow a moment ago.
 #[test]
 fn a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot() {
-    for fault in [Fault::NoSpace, Fault::Error(libc::EACCES)] {
+    let faults = [(Fault::NoSpace, false), (Fault::Error(libc::EACCES), false), (Fault::NoSpace, true)];
+    for (fault, is_drained) in faults {
         let mut options = NodeOptions::small(1, 6, 715);
         options.shard.laggard_bytes_max = 4 << 10;
         let mut cluster = Cluster::start(vec![options; 3]);
@@ -267,8 +268,9 @@ fn a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot() {
             Rule { kind: Some(OpKind::MakeDir), path_part: String::new(), nth: 1, for_ever: true, fault };
         let disk = cluster.node_mut(1).and_then(|node| node.disk_mut()).expect("it runs");
         disk.set_faults(Faults { rules: vec![rule], ..Faults::default() });
+        groups(&mut cluster, 0).set_leading(is_drained, true);
         cluster.restart(2);
-        assert!(cluster.run_until(MILLIS, |cluster| cluster.snapshots() >= 6), "{fault:?}");
+        assert!(cluster.run_until(MILLIS, |cluster| cluster.snapshots() >= 6), "{fault:?}, {is_drained}");
     }
 }
 
@@ -284,6 +286,7 @@ fn lasting_outages_are_caught() {
             "failed-checkpoint-ignored",
             "a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot",
         ),
+        ("lagging-heir-awaited", "a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot"),
         ("needed-snapshot-throttled", "a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled"),
         ("unheard-voter-written-off", "a_split_ends_well_beside_one_full_disk"),
         ("full-disk-made-heir", "a_leader_leaves_its_group_beside_a_full_disk"),
