@@ -20,6 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::Directory;
@@ -35,7 +36,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A connection that has ended is closed when its client has sent nothing for this long.
 const LINGER_SILENCE: Duration = Duration::from_secs(2);
-/// An evicted connection stays open for this long after its last response, in case a request is on its way.
+/// An evicted connection stays open for this long after its last response began, in case a request is on its way.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
 const LINGER_BUFFER_BYTES: usize = 16 << 10;
 /// The size of a [`Pool`], unless the host has one.
@@ -72,6 +73,20 @@ pub(crate) fn is_loopback(host: &str) -> bool {
     host.rsplit('.').next() == Some("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
+/// In the extensions of a request. Its sender is dropped when the connection should make room for another.
+#[derive(Clone)]
+#[cfg_attr(not(feature = "sqs"), expect(dead_code, reason = "only SQS has long polls"))]
+struct Crowding(watch::Receiver<()>);
+
+/// Waits until the connection of a request should make room for another. A request that only waits then ends early.
+#[cfg(feature = "sqs")]
+pub(crate) async fn crowded(head: &Parts) {
+    let Some(Crowding(mut receiver)) = head.extensions.get().cloned() else {
+        return std::future::pending().await;
+    };
+    let _ = receiver.changed().await;
+}
+
 /// Answers the requests of one connection until it ends. After `eviction`, the next response is the last.
 pub(crate) async fn serve_connection<B, F>(
     mut stream: Socket,
@@ -84,7 +99,9 @@ pub(crate) async fn serve_connection<B, F>(
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
     let (is_evicted, last_used) = (Cell::new(false), Cell::new(Instant::now()));
-    let service = service_fn(|request| {
+    let (crowding_sender, crowding) = watch::channel(());
+    let service = service_fn(|mut request: hyper::Request<Incoming>| {
+        request.extensions_mut().insert(Crowding(crowding.clone()));
         respond(request).map_ok(|mut response| {
             last_used.set(Instant::now());
             if is_evicted.get() {
@@ -98,6 +115,7 @@ pub(crate) async fn serve_connection<B, F>(
         eviction.await;
         is_evicted.set(true);
         sleep_until(last_used.get() + EVICTION_GRACE).await;
+        drop(crowding_sender);
     };
     // Errors are ignored, because hyper has answered a malformed request already.
     if let Either::Right(_) = select(&mut connection, pin!(grace)).await {

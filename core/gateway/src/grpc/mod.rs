@@ -54,7 +54,7 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use crate::access::{Caller, Directory};
@@ -77,9 +77,6 @@ const METADATA_BYTES_MAX: u32 = 8 << 10;
 const WINDOW_BYTES: u32 = 256 << 10;
 /// A silent connection gets a ping after this time. One that has never made a call is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
-
-/// An evicted connection checks this often whether its streams have ended.
-const STREAMS_POLL: Duration = Duration::from_secs(1);
 
 /// The gateway of one node.
 pub struct Grpc {
@@ -233,8 +230,9 @@ impl Grpc {
                 (&self.watches, wire::SMALL_BYTES_MAX)
             }
         };
-        let is_stream = !matches!(method.handler, Handler::Unary(_));
-        let slot = (slots.reserve(1)?, is_stream.then(|| connection.open_stream()));
+        // The other calls may never end, and their clients can resume them.
+        let is_finite = matches!(method.handler, Handler::Unary(_) | Handler::Streaming(Streaming::Transact));
+        let slot = (slots.reserve(1)?, is_finite.then(|| connection.hold()));
         let messages = |body| Messages::new(connection, body, method.fields, bytes_max);
         match method.handler {
             Handler::Unary(unary) => {
@@ -315,18 +313,11 @@ impl Server for Grpc {
                     connection.close.notified().await;
                 }
             };
-            let evicted = async {
-                eviction.await;
-                // A stream may never end, and its client would need a second connection beside it.
-                while connection.has_streams() {
-                    sleep(STREAMS_POLL).await;
-                }
-            };
             // hyper has reported a protocol error to the client already.
             let serve = async {
-                if let Either::Right(_) = select(&mut served, pin!(evicted)).await {
+                if let Either::Right(_) = select(&mut served, eviction).await {
                     Pin::new(&mut served).graceful_shutdown();
-                    let _ = served.await;
+                    select(served, pin!(connection.released())).await;
                 }
             };
             select(pin!(serve), pin!(closed)).await;

@@ -5,6 +5,7 @@
 
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use tokio::sync::{Notify, oneshot};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use super::kv;
@@ -29,6 +30,7 @@ pub const MESSAGE_BYTES_MAX: usize = kv::VALUE_BYTES_MAX + (64 << 10);
 pub const SMALL_BYTES_MAX: usize = 1 << 10;
 /// The time for a client to send a request, and to take a large response.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
+const RELEASE_POLL: Duration = Duration::from_millis(500);
 /// A flag for compression, and the length.
 const HEADER_BYTES: usize = 5;
 
@@ -126,22 +128,27 @@ pub struct Connection {
     pub memory: Pool,
     /// Closes the connection.
     pub close: Notify,
-    /// Each streaming call holds a clone.
-    streams: Rc<()>,
+    /// Each call that an eviction must wait for holds a clone.
+    calls: Arc<()>,
 }
 
 impl Connection {
     pub fn new(memory: Pool) -> Self {
-        Self { memory, close: Notify::new(), streams: Rc::default() }
+        Self { memory, close: Notify::new(), calls: Arc::default() }
     }
 
-    /// Counts a streaming call until the result is dropped.
-    pub fn open_stream(&self) -> Rc<()> {
-        self.streams.clone()
+    /// Keeps an evicted connection open until the result is dropped.
+    pub fn hold(&self) -> Arc<()> {
+        self.calls.clone()
     }
 
-    pub fn has_streams(&self) -> bool {
-        Rc::strong_count(&self.streams) > 1
+    /// Waits until nothing has held the connection at two checks in a row. The last response has then left.
+    pub async fn released(&self) {
+        let mut checks = 0;
+        while checks < 2 {
+            sleep(RELEASE_POLL).await;
+            checks = if Arc::strong_count(&self.calls) > 1 { 0 } else { checks + 1 };
+        }
     }
 }
 
@@ -149,6 +156,7 @@ impl Connection {
 struct Unsent {
     bytes: Vec<u8>,
     _memory: Reservation,
+    _hold: Arc<()>,
     _on_drop: oneshot::Sender<()>,
 }
 
@@ -258,6 +266,11 @@ impl Messages {
                 connection.close.notify_one();
             }
         });
-        Ok(Bytes::from_owner(Unsent { bytes, _memory: memory, _on_drop: on_drop }))
+        Ok(Bytes::from_owner(Unsent {
+            bytes,
+            _memory: memory,
+            _hold: self.connection.hold(),
+            _on_drop: on_drop,
+        }))
     }
 }

@@ -2,13 +2,12 @@
 //!
 //! A connection needs a place of its port, and a share of the memory that all ports have together. While a new
 //! connection lacks either, the oldest connections are asked to end. So idle clients keep out no other, and busy
-//! clients take turns. A protocol ends a connection only between its requests.
+//! clients take turns. A protocol first finishes the requests that run, except those that only wait.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pinion_host::observe::logging::NODE;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 use tracing::warn;
@@ -67,7 +66,7 @@ impl Memory {
 }
 
 impl Places {
-    /// If ports `share` the memory, each leaves an eighth of it. Long requests on one port then close no other.
+    /// If ports `share` the memory, each leaves an eighth of it. Slow requests on one port then keep out no other.
     pub fn new(
         name: &'static str,
         count_max: usize,
@@ -103,7 +102,6 @@ impl Places {
             return permit;
         }
         warn!(
-            target: NODE,
             "the {} port has reached its limit of connections, so the oldest are closed between their requests. \
              Use fewer, or raise memory, gateway-threads or the open file limit",
             self.name

@@ -11,6 +11,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::*;
@@ -396,15 +397,24 @@ fn unread_responses_hold_memory_until_the_client_is_disconnected() {
 }
 
 #[test]
-fn an_evicted_connection_ends_after_its_last_stream() {
+fn an_evicted_connection_waits_for_its_transactions_but_not_for_its_watches() {
     run(async {
-        let client = Client::evicted_after(Duration::from_secs(10)).await;
+        let (client, begun) = (Client::evicted_after(Duration::from_secs(10)).await, Instant::now());
         let watch = client.send(WATCH, &framed(&[b"\x08\x01"]), false).await;
-        client.memory.sleep(20_000).await;
-        client.ask(PUT, PAIR).await;
-        drop(watch);
+        let transaction = client.send(TRANSACT, &framed(&[BEGIN]), true).await;
+        assert_eq!(finish(transaction).await.0, Code::Aborted, "it ends only by its own timeout");
+        assert!(watch.into_body().collect().await.is_err());
+        assert!((30..33).contains(&begun.elapsed().as_secs()));
+    });
+}
+
+#[test]
+fn an_evicted_connection_ends_although_its_client_is_silent() {
+    run(async {
+        let (client, (_near, far)) = (Client::new().await, tokio::io::duplex(1 << 10));
+        let served = spawn_local(client.grpc.clone().serve_until(Box::new(far), false, Box::pin(async {})));
         client.memory.sleep(2000).await;
-        assert!(client.sender.is_closed());
+        assert!(served.is_finished());
     });
 }
 

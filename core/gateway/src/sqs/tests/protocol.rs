@@ -236,3 +236,26 @@ fn stored_values_round_trip_and_damaged_ones_do_not_panic() {
         let _ = decode::<Placed>(&bytes);
     }
 }
+
+#[test]
+fn a_long_poll_ends_early_if_its_connection_is_evicted() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    run(async {
+        let (cluster, (mut near, far)) = (Cluster::new(1), tokio::io::duplex(1 << 10));
+        query(&cluster.node(), "/", "Action=CreateQueue&QueueName=q").await;
+        let server =
+            crate::sqs::server(cluster.memory.store(), Box::new(crate::access::Open), Box::new(|_, _, _| {}));
+        spawn_local(server.serve_until(
+            Box::new(far),
+            false,
+            Box::pin(tokio::time::sleep(Duration::from_secs(3))),
+        ));
+        let poll = "POST /0/q?Action=ReceiveMessage&WaitTimeSeconds=20 HTTP/1.1\r\nhost: localhost\r\nauthorization: a\r\n\r\n";
+        let (begun, mut response) = (tokio::time::Instant::now(), String::new());
+        near.write_all(poll.as_bytes()).await.unwrap();
+        near.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 200") && response.contains("connection: close"), "{response}");
+        assert_eq!(begun.elapsed().as_secs(), 3);
+    });
+}
