@@ -18,6 +18,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -134,32 +135,58 @@ func dynamoRequest(key string) (operation string, body []byte) {
 	return "PutItem", fmt.Appendf(nil, `{"TableName":"bench","Item":{"k":{"S":"%s"},"v":{"S":"%s"}}}`, key, value)
 }
 
-// Each request has a Signature Version 4. S3 bodies are unsigned.
-func awsCall(conn net.Conn) call {
+// Neither server verifies signatures, so they are placeholders. Signing each request and parsing each
+// response with net/http would cost about as much CPU time as Pinion does, and limit its rate.
+func dynamoCall(conn net.Conn) call {
 	date := time.Now().UTC().Format("20060102T150405Z")
-	scope := date[:8] + "/us-east-1/" + *api + "/aws4_request"
-	signingKey := mac(mac(mac(mac([]byte("AWS4"+*secret), date[:8]), "us-east-1"), *api), "aws4_request")
+	operation, _ := dynamoRequest("")
+	head := fmt.Sprintf("POST / HTTP/1.1\r\nhost:%s\r\nx-amz-content-sha256:%064d\r\nx-amz-date:%s\r\n"+
+		"x-amz-target:DynamoDB_20120810.%s\r\ncontent-type:application/x-amz-json-1.0\r\n"+
+		"authorization:AWS4-HMAC-SHA256 Credential=bench/%s/us-east-1/dynamodb/aws4_request, "+
+		"SignedHeaders=host;x-amz-content-sha256;x-amz-date;x-amz-target, Signature=%064d\r\n",
+		address, 0, date, operation, date[:8], 0)
+	in, lengthName := bufio.NewReaderSize(conn, 16<<10), []byte("content-length")
+	var out []byte
+	return func(key string) error {
+		_, body := dynamoRequest(key)
+		out = fmt.Appendf(out[:0], "%scontent-length:%d\r\n\r\n%s", head, len(body), body)
+		must(conn.Write(out))
+		isOK, length := bytes.HasPrefix(must(in.ReadSlice('\n')), []byte("HTTP/1.1 200")), -1
+		for line := must(in.ReadSlice('\n')); len(line) > 2; line = must(in.ReadSlice('\n')) {
+			if name, text, _ := bytes.Cut(line, []byte(":")); bytes.EqualFold(name, lengthName) {
+				length = must(strconv.Atoi(string(bytes.TrimSpace(text))))
+			}
+		}
+		response := must(in.Peek(length))
+		must(in.Discard(length))
+		if !isOK || *mode == "get" && length < *size {
+			return fmt.Errorf("%s of %s: %s", operation, key, response)
+		}
+		return nil
+	}
+}
+
+// Each request has a Signature Version 4. Bodies are unsigned.
+func s3Call(conn net.Conn) call {
+	const digest, names = "UNSIGNED-PAYLOAD", "host;x-amz-content-sha256;x-amz-date"
+	date := time.Now().UTC().Format("20060102T150405Z")
+	scope := date[:8] + "/us-east-1/s3/aws4_request"
+	signingKey := mac(mac(mac(mac([]byte("AWS4"+*secret), date[:8]), "us-east-1"), "s3"), "aws4_request")
 	in, buffer := bufio.NewReaderSize(conn, 16<<10), make([]byte, min(*size+1024, 1<<20))
 	return func(key string) error {
-		method, path, digest, body := "PUT", "/bench/"+key, "UNSIGNED-PAYLOAD", value
-		names, target, contentType := "host;x-amz-content-sha256;x-amz-date", "", ""
-		switch {
-		case *api == "dynamodb":
-			target, body = dynamoRequest(key)
-			method, path, digest = "POST", "/", fmt.Sprintf("%x", sha256.Sum256(body))
-			names, target = names+";x-amz-target", "x-amz-target:DynamoDB_20120810."+target+"\n"
-			contentType = "content-type:application/x-amz-json-1.0\n"
-		case *mode == "create":
+		method, path, body := "PUT", "/bench/"+key, value
+		switch *mode {
+		case "create":
 			path, body = "/bench", nil
-		case *mode == "get":
+		case "get":
 			method, body = "GET", nil
 		}
-		signed := "host:" + address + "\nx-amz-content-sha256:" + digest + "\nx-amz-date:" + date + "\n" + target
+		signed := "host:" + address + "\nx-amz-content-sha256:" + digest + "\nx-amz-date:" + date + "\n"
 		canonical := sha256.Sum256([]byte(method + "\n" + path + "\n\n" + signed + "\n" + names + "\n" + digest))
 		signature := mac(signingKey, "AWS4-HMAC-SHA256\n"+date+"\n"+scope+"\n"+hex.EncodeToString(canonical[:]))
-		head := fmt.Appendf(nil, "%s %s HTTP/1.1\n%s%scontent-length:%d\n"+
+		head := fmt.Appendf(nil, "%s %s HTTP/1.1\n%scontent-length:%d\n"+
 			"authorization:AWS4-HMAC-SHA256 Credential=bench/%s, SignedHeaders=%s, Signature=%x\n\n",
-			method, path, signed, contentType, len(body), scope, names, signature)
+			method, path, signed, len(body), scope, names, signature)
 		must((&net.Buffers{bytes.ReplaceAll(head, []byte("\n"), []byte("\r\n")), body}).WriteTo(conn))
 		response := must(http.ReadResponse(in, nil))
 		if response.StatusCode != http.StatusOK {
@@ -189,10 +216,13 @@ func main() {
 	for range *connections {
 		conn := must(net.Dial("tcp", address))
 		must(0, conn.SetDeadline(time.Now().Add(duration+time.Minute)))
-		if *api == "grpc" || *api == "etcd" {
+		switch *api {
+		case "dynamodb":
+			calls = append(calls, dynamoCall(conn))
+		case "s3":
+			calls = append(calls, s3Call(conn))
+		default:
 			calls = append(calls, grpcCall(conn))
-		} else {
-			calls = append(calls, awsCall(conn))
 		}
 	}
 	var started, successes, failures atomic.Int64
