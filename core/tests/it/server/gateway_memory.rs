@@ -154,13 +154,22 @@ fn slow_uploads_beyond_the_memory_are_refused_until_others_end() {
         stream.write_all(&upload.as_bytes()[..1000]).expect("it reads");
         stream
     };
-    let mut stalled = Vec::from_iter((0..450).map(begin));
+    let mut stalled = Vec::from_iter((0..400).map(begin));
     ok(address, &upload);
     stalled.iter_mut().for_each(|stream| stream.write_all(&[b'x'; 260_000]).expect("it reads"));
-    assert!((0..1000).any(|_| stall(address, &upload).0 == 503), "none is refused");
+    // Uploads that are refused together can leave room for another, so each try adds one.
+    let mut is_refused = |request: &str| {
+        (0..50).any(|index| {
+            let mut stream = begin(index);
+            stream.write_all(&[b'x'; 260_000]).expect("it reads");
+            stalled.push(stream);
+            stall(address, request).0 == 503
+        })
+    };
+    assert!(is_refused(&upload), "none is refused");
     let announced = upload.replacen("\r\n", "\r\nExpect: 100-continue\r\n", 1);
     let head = announced.trim_end_matches('x');
-    assert!((0..1000).any(|_| stall(address, head).0 == 503), "each is asked for its body");
+    assert!(is_refused(head), "each is asked for its body");
     ok(address, &request("PUT /data/inline", "", "small"));
     check_peak_of(&server, MEMORY_MIB, "stalled uploads");
     drop(stalled);
