@@ -251,6 +251,7 @@ impl Run {
     fn step(&mut self) -> Result<(), String> {
         self.world.scene().oldest_wait = Mono(u64::MAX);
         self.world.scene().note_retirements();
+        self.world.scene().note_full_disks();
         for at in (0..self.tasks.len()).rev() {
             if let Poll::Ready(outcome) =
                 self.tasks[at].as_mut().poll(&mut Context::from_waker(Waker::noop()))

@@ -27,6 +27,8 @@ use crate::reshape::LINGER_MS;
 const RECOVERY_MS: u64 = 2_000;
 /// A client gives up an excused request after this time.
 const GIVE_UP_MS: u64 = 4_000;
+/// A leader learns within this time that the disk of a follower has space again.
+const REPORT_MS: u64 = 250;
 const NEVER: Mono = Mono(u64::MAX);
 
 /// Why a round of a feature ends early.
@@ -59,6 +61,8 @@ pub(super) struct Scene {
     excused_until: Vec<Mono>,
     /// The number of retired groups, and when it last rose.
     retirements: (usize, Mono),
+    /// Until then, a leader may believe that the disks of all its voters are full.
+    all_full_until: Mono,
     /// The version of the catalog in which they were counted.
     counted_version: u64,
 }
@@ -75,6 +79,7 @@ impl Scene {
             models: Models::default(),
             report: Report::default(),
             retirements: (0, Mono(0)),
+            all_full_until: Mono::default(),
             counted_version: 0,
         }
     }
@@ -105,6 +110,19 @@ impl Scene {
         let count = (0..catalog.next_group).filter(|&id| catalog.is_retired(GroupId(id))).count();
         if count > self.retirements.0 {
             self.retirements = (count, self.now());
+        }
+    }
+
+    /// Notes whether as many nodes count as full as a group has voters. A disk counts as full for up to 3 seconds after
+    /// its fault, so faults that follow each other quickly are no longer those of a minority.
+    pub fn note_full_disks(&mut self) {
+        if !matches!(self.fault, Some(Fault::FullDisk | Fault::FullTables)) {
+            return;
+        }
+        let nodes = (0..self.patient.cluster.count()).filter_map(|node| self.patient.cluster.node(node));
+        let full = nodes.filter(|node| node.machines().any(|core| core.owner().lacks_space()));
+        if full.count() >= pinion_shard::limits::REPLICATION_FACTOR.into() {
+            self.all_full_until = self.now().plus_millis(REPORT_MS);
         }
     }
 
@@ -273,6 +291,8 @@ impl Client {
             }
             if !is_excused && text.starts_with("UNKNOWN") && scene.may_have_outlasted_group(sent) {
                 scene.report.counts.add("outlasted_groups", 1);
+            } else if !is_excused && text.starts_with("NOSPACE") && sent < scene.all_full_until {
+                scene.report.counts.add("full_groups", 1);
             } else if !is_excused {
                 return Err(self.violation(&format!("no progress: {text:.40} after {waited_ms} ms")));
             }
