@@ -9,6 +9,9 @@ use super::quota::{CONNECTIONS_MAX, threads_wanted};
 const REQUEST_BYTES_MIN: u64 = 32 << 20;
 const REQUEST_BYTES_MAX: u64 = 256 << 20;
 
+/// Below this setting `memory`, a mix of overloads can exceed it by more than a tenth.
+pub(super) const SAFE_MEMORY_MIB: u64 = 512;
+
 /// The budgets of all gateways of a node.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
@@ -60,9 +63,4 @@ pub(crate) fn memory_bytes(config: &Config) -> u64 {
             request_bytes + connection_bytes + 2 * transfer_bytes
         }
     }
-}
-
-/// The least setting `memory` within which overloaded gateways stay. Below it, the program leaves them too little.
-pub(super) fn memory_bytes_needed(config: &Config) -> u64 {
-    (config.gateways.ports.len().min(2) as u64 * 128) << 20
 }
