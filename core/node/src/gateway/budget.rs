@@ -23,7 +23,7 @@ pub(super) struct Budget {
     pub transfer_bytes: u64,
 }
 
-/// What a busy connection holds outside the other budgets. These sizes are measured.
+/// What a busy connection holds outside the other budgets. These sizes are estimates, and not bounds.
 pub(super) fn bytes_per_connection(config: &Config, gateway: &str) -> u64 {
     let plain = match gateway {
         "grpc" => 192 << 10,
