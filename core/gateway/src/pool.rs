@@ -15,7 +15,7 @@ const SMALL_BYTES_MAX: usize = 4 << 10;
 const SPARE_BYTES_MIN: usize = 128 << 10;
 /// The unused buffers that a pool keeps beside its reservations.
 const SPARES_MAX: usize = 4;
-/// A unary gRPC call holds about 12 KiB beside its reservations, so the size of the pool limits their number too.
+/// A small gRPC call takes about 4 KiB and is never refused. With this limit, such calls fill at most a quarter of the pool.
 const POOL_BYTES_PER_CALL: usize = 16 << 10;
 const CALLS_MAX: usize = 8192;
 

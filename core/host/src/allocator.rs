@@ -12,6 +12,8 @@ pub use recent::keep_recent_blocks;
 const SMALL_BYTES_MAX: usize = 8 << 10;
 /// The address space that mimalloc reserves at a time, in KiB. It doubles this after every eight steps.
 const RESERVE_KIB: libc::c_long = 32 << 10;
+/// Up to this setting `memory`, the heaps would waste too much of it in huge pages.
+const SMALL_PAGES_MEMORY_BYTES_MAX: u64 = 512 << 20;
 
 /// The global allocator of the server.
 ///
@@ -104,6 +106,20 @@ pub fn give_back_what_is_freed() {
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, MAP_BYTES_MIN);
         libc::mallopt(libc::M_TRIM_THRESHOLD, TRIM_BYTES);
+    }
+}
+
+/// Turns transparent huge pages off for a process with little memory. With them, the heap of each thread takes
+/// several MiB, however little it holds.
+#[doc(hidden)]
+pub fn fit_pages_to(memory_bytes: u64) {
+    if memory_bytes <= SMALL_PAGES_MEMORY_BYTES_MAX {
+        // SAFETY: the calls set flags and take no pointer. If one fails, the process only takes more memory.
+        unsafe {
+            libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize);
+            // Otherwise mimalloc returns only whole huge pages to the kernel.
+            mimalloc::sys::mi_option_set(mimalloc::sys::mi_option_allow_thp, 0);
+        }
     }
 }
 

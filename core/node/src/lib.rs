@@ -35,6 +35,7 @@ pub mod signal;
 mod start;
 mod supervisor;
 mod topology;
+mod trimmer;
 mod troubles;
 pub mod volumes;
 mod watch;

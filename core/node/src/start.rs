@@ -49,6 +49,10 @@ use super::{
 use crate::admin::http::Port;
 use crate::signal::{Asked, StopSignals};
 
+/// With less memory than this, a mix of overloads can exceed it by more than a tenth.
+const SAFE_MEMORY_MIB: u64 = 256;
+const SAFE_MEMORY_MIB_PER_CORE: u64 = 128;
+
 /// Of the memtable budget of a core, one memtable is sealed at this part, so that several can be on their way to disk.
 const MEMTABLE_SEAL_PART: usize = 4;
 
@@ -71,6 +75,7 @@ pub fn run(config: &Config, load: Load<'_>) -> Result<(), NodeError> {
 pub fn run_with_warnings(config: &Config, load: Load<'_>, warnings: &[String]) -> Result<(), NodeError> {
     allocator::give_back_what_is_freed();
     super::code::put_on_huge_pages();
+    allocator::fit_pages_to(config.memory_bytes);
     let signals = StopSignals::take_over()
         .map_err(|cause| NodeError::System { what: "cannot install the signal handlers", cause })?;
     let logs = Logs::start(&config.logs)
@@ -143,6 +148,10 @@ fn serve(
     let gateway_line =
         if gateway_bytes > 0 { format!(", gateways {} MiB", gateway_bytes >> 20) } else { String::new() };
     say(&format!("memory: {} MiB ({ledger}{gateway_line})", config.memory_bytes >> 20));
+    let safe_mib = SAFE_MEMORY_MIB.max(config.cpus.len() as u64 * SAFE_MEMORY_MIB_PER_CORE);
+    if config.memory_bytes < safe_mib << 20 {
+        warn!(target: NODE, "overload can exceed a memory budget this small. Raise memory to {safe_mib}MiB or more");
+    }
     let mut opened = open_volumes(config, &directory, say)?;
     let stored = stored_layout(&directory)?;
     let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
@@ -214,6 +223,8 @@ fn serve(
         live: live.clone(),
         tls_memory: ledger.tls_memory(),
     };
+    super::trimmer::start(config.memory_bytes)
+        .map_err(|cause| NodeError::System { what: "cannot start the thread that trims the heaps", cause })?;
     let cores_running = match Cores::start_unless(plan, &mut asked, move |opening| node.open(opening)) {
         Err(StartError::Stopped) => {
             say("stopped before it was ready");

@@ -42,7 +42,9 @@ const TLS_PART_OF: u64 = 8;
 const NODES_PART_OF: u64 = 8;
 
 /// The program and the heaps of its allocators need this much at any budget.
-const REST_BYTES_MIN: u64 = 28 << 20;
+const PROGRAM_BYTES: u64 = 40 << 20;
+/// Each core adds this much for its own heaps, and for the buffers of its flushes and disk reads.
+const PROGRAM_BYTES_PER_CORE: u64 = 16 << 20;
 
 /// What memory is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,15 +114,19 @@ impl Ledger {
         self.with(Use::Nodes, NODES_PART_OF)
     }
 
-    /// Takes up to two fifths of the cache of a small budget for the program itself. Call it last.
+    /// A small budget gives the program itself up to two fifths of the cache, and then a quarter of the memtables. Call it last.
     #[doc(hidden)]
     #[must_use]
     pub fn with_program(mut self) -> Self {
-        let moved = REST_BYTES_MIN.saturating_sub(self.bytes(Use::Rest)).min(self.bytes(Use::Cache) / 5 * 2);
+        let missing =
+            (PROGRAM_BYTES + self.cores * PROGRAM_BYTES_PER_CORE).saturating_sub(self.bytes(Use::Rest));
+        let of_cache = missing.min(self.bytes(Use::Cache) / 5 * 2);
+        let of_memtables = (missing - of_cache).min(self.bytes(Use::Memtables) / 4);
         for (line, bytes) in &mut self.lines {
             match line {
-                Use::Cache => *bytes -= moved,
-                Use::Rest => *bytes += moved,
+                Use::Cache => *bytes -= of_cache,
+                Use::Memtables => *bytes -= of_memtables,
+                Use::Rest => *bytes += of_cache + of_memtables,
                 _ => {}
             }
         }
@@ -288,8 +294,9 @@ mod tests {
 
     #[test]
     fn a_small_budget_leaves_room_for_the_program() {
-        for (mib, rest_mib) in [(128, 26), (256, 28), (512, 32)] {
-            let ledger = Ledger::divide(mib << 20, 1).with_program();
+        for (mib, cores, rest_mib) in [(128, 1, 34), (256, 1, 56), (512, 1, 56), (512, 2, 72), (1024, 1, 64)]
+        {
+            let ledger = Ledger::divide(mib << 20, cores).with_program();
             ledger.check(mib << 20);
             assert_eq!(ledger.bytes(Use::Rest).div_ceil(1 << 20), rest_mib, "{ledger}");
         }

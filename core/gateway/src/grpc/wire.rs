@@ -226,7 +226,10 @@ impl Messages {
         if len > SMALL_BYTES_MAX {
             self.reserved.insert(self.connection.memory.charge(0)).admit(len).map_err(kv::Error::from)?;
         }
-        self.take(len).await.map(Some)
+        let bytes = self.take(len).await?;
+        // A request takes four times its size while it runs, so not all admitted ones can run together.
+        self.reserved.as_mut().map_or(Ok(()), |reserved| reserved.grow(0)).map_err(kv::Error::from)?;
+        Ok(Some(bytes))
     }
 
     async fn only_bytes(&mut self) -> Result<Bytes, Status> {

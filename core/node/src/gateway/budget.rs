@@ -8,9 +8,8 @@ use super::quota::{CONNECTIONS_MAX, threads_wanted};
 /// The largest requests need this much, even if no other runs.
 const REQUEST_BYTES_MIN: u64 = 32 << 20;
 const REQUEST_BYTES_MAX: u64 = 256 << 20;
-
-/// Below this setting `memory`, a mix of overloads can exceed it by more than a tenth.
-pub(super) const SAFE_MEMORY_MIB: u64 = 512;
+/// The free space in the partly used pages of a busy thread's heaps. A trim cannot return it.
+const HEAP_BYTES_PER_THREAD: u64 = 8 << 20;
 
 /// The budgets of all gateways of a node.
 #[derive(Clone, Copy)]
@@ -26,7 +25,8 @@ pub(super) struct Budget {
 /// What a busy connection holds outside the other budgets. These sizes are estimates, and not bounds.
 pub(super) fn bytes_per_connection(config: &Config, gateway: &str) -> u64 {
     let plain = match gateway {
-        "grpc" => 192 << 10,
+        // HTTP/2 keeps the queues that 128 concurrent calls have needed.
+        "grpc" => 384 << 10,
         "s3" => 64 << 10,
         _ => 96 << 10,
     };
@@ -54,13 +54,13 @@ impl Budget {
 /// What the cores leave to the gateways.
 pub(crate) fn memory_bytes(config: &Config) -> u64 {
     let Budget { request_bytes, connection_bytes, transfer_bytes } = Budget::new(config);
-    let request_bytes = request_bytes.max(REQUEST_BYTES_MIN);
-    match &config.gateways.ports[..] {
-        [] => 0,
-        ports if ports.iter().all(|(name, _)| *name != "s3") => request_bytes + connection_bytes,
-        _ => {
-            // Admitted transfers hold up to twice their pool beside their connections.
-            request_bytes + connection_bytes + 2 * transfer_bytes
-        }
+    let threads: usize = config.gateways.ports.iter().map(|(name, _)| threads_wanted(config, name)).sum();
+    if threads == 0 {
+        return 0;
     }
+    let heap_bytes = (threads as u64 * HEAP_BYTES_PER_THREAD).min(config.memory_bytes / 16);
+    // Admitted transfers hold up to twice their pool beside their connections.
+    let has_s3 = config.gateways.ports.iter().any(|(name, _)| *name == "s3");
+    let transfer_bytes = if has_s3 { 2 * transfer_bytes } else { 0 };
+    request_bytes.max(REQUEST_BYTES_MIN) + connection_bytes + transfer_bytes + heap_bytes
 }

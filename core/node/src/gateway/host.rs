@@ -23,6 +23,8 @@ use super::records::{decode, encode};
 const TOPICS_MAX: usize = 10_000;
 /// The random values of one system call. The kernel never returns only a part of 256 bytes.
 const RANDOM_VALUES: usize = 16;
+/// About what the task of a request holds while it waits for the cores.
+const CALLER_BYTES: usize = 4 << 10;
 /// The pause before a lost subscription is made again.
 const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -122,7 +124,8 @@ impl Host for CoreHost {
             let writes = steps.iter().any(Step::writes);
             let command = command(&[b"PINION", b"RECORDS", encode(steps).as_operation().bytes()]);
             // Besides the command, the caller holds its steps in up to two forms.
-            let _memory = self.pool.overdraw(3 * command.len() + expected_bytes(steps))?;
+            let mut memory = self.pool.overdraw(3 * command.len() + expected_bytes(steps))?;
+            memory.charge(CALLER_BYTES);
             let lane = self.lane_of(steps, writes).unwrap_or_default();
             decode(self.links.call(lane, command, (!writes).then(|| self.pool.charge(0))).await, writes)
         })

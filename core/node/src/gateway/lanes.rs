@@ -35,7 +35,14 @@ pub(super) struct Call {
     pub command: Vec<u8>,
     /// It grows with the reply. `None` if the reply is small, or must not be refused.
     pub reply_memory: Option<Reservation>,
-    pub caller: oneshot::Sender<Reply>,
+    /// It also gets `reply_memory`, because many replies can arrive before their callers run.
+    pub caller: oneshot::Sender<(Reply, Option<Reservation>)>,
+}
+
+impl Call {
+    pub fn answer(self, reply: Reply) {
+        let _ = self.caller.send((reply, self.reply_memory));
+    }
 }
 
 #[derive(Default)]
@@ -119,7 +126,7 @@ mod tests {
 
     const LINKS_MAX: usize = 256;
 
-    fn push(lanes: &mut Lanes, lane: Lane, len: usize) -> oneshot::Receiver<Reply> {
+    fn push(lanes: &mut Lanes, lane: Lane, len: usize) -> oneshot::Receiver<(Reply, Option<Reservation>)> {
         let (caller, receiver) = oneshot::channel();
         lanes.push(lane, Call { command: vec![0; len], reply_memory: None, caller });
         receiver
@@ -147,6 +154,15 @@ mod tests {
             |(_, batch): (_, Vec<Call>)| Vec::from_iter(batch.iter().map(|call| call.command.len()));
         let batches = Vec::from_iter(std::iter::from_fn(|| lanes.take_batch()).map(lengths));
         assert_eq!(batches, [&[2, 8][..], &[4], &[5], &[3], &[long], &[6]]);
+    }
+
+    #[test]
+    fn a_reply_counts_until_its_caller_takes_it() {
+        let (pool, (caller, receiver)) = (pinion_gateway::pool::Pool::new(1 << 20), oneshot::channel());
+        Call { command: Vec::new(), reply_memory: Some(pool.charge(100)), caller }.answer(Ok(Vec::new()));
+        assert_eq!(pool.used(), 100);
+        drop(receiver);
+        assert_eq!(pool.used(), 0);
     }
 
     #[test]

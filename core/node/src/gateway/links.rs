@@ -47,7 +47,9 @@ impl Links {
         let (caller, receiver) = oneshot::channel();
         self.lanes.borrow_mut().push(lane, Call { command, reply_memory, caller });
         self.has_changed.notify_one();
-        receiver.await.unwrap_or_else(|_| Err("UNKNOWN the core has closed the link".to_owned()))
+        receiver
+            .await
+            .map_or_else(|_| Err("UNKNOWN the core has closed the link".to_owned()), |(reply, _)| reply)
     }
 
     /// It runs after the tasks that were ready when it was woken, so their calls can share a batch.
@@ -82,7 +84,7 @@ impl Links {
         let mut link = match idle.map_or_else(|| self.connect(), Ok) {
             Ok(link) => link,
             Err(error) => {
-                batch.into_iter().for_each(|call| drop(call.caller.send(Err(format!("TRYAGAIN {error}")))));
+                batch.into_iter().for_each(|call| call.answer(Err(format!("TRYAGAIN {error}"))));
                 return Err(error);
             }
         };
@@ -91,7 +93,8 @@ impl Links {
         batch.iter().for_each(|call| commands.extend_from_slice(&call.command));
         link.send(commands);
         for mut call in batch {
-            let _ = call.caller.send(link.receive(call.reply_memory.as_mut()).await?);
+            let reply = link.receive(call.reply_memory.as_mut()).await?;
+            call.answer(reply);
         }
         self.idle.borrow_mut().push(link);
         Ok(())

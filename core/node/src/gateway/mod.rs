@@ -26,8 +26,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use budget::Budget;
 pub(super) use budget::memory_bytes;
-use budget::{Budget, SAFE_MEMORY_MIB};
 use directory::Accounts;
 use host::CoreHost;
 use listener::Share;
@@ -98,9 +98,6 @@ impl Gateways {
     /// Binds their ports. Their connections get at most about `descriptors`.
     pub fn bind(config @ Config { gateways, .. }: &Config, descriptors: usize) -> Result<Self, NodeError> {
         let budget = Budget::new(config);
-        if !gateways.ports.is_empty() && config.memory_bytes < SAFE_MEMORY_MIB << 20 {
-            warn!(target: NODE, "overloaded gateways can exceed a memory budget this small. Raise memory to {SAFE_MEMORY_MIB}MiB or more");
-        }
         let (memory, share) = (places::Memory::new(budget.connection_bytes), gateways.ports.len() > 1);
         let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
         let bind = |&(name, port)| {

@@ -198,7 +198,7 @@ fn grpc_connections_do_not_all_read_their_whole_window() {
         stream.write_all(&http2_frame(SETTINGS, 1, 0, b"")).expect("it reads");
         stream
     };
-    let mut streams = Vec::from_iter((0..170).map(connect));
+    let mut streams = Vec::from_iter((0..85).map(connect));
     // Two puts that each announce 1 MiB and send 112 KiB of it. A third call is complete, and is malformed.
     let fields = b"\x83\x86\x04\x0d/RawKV/RawPut\x01\x01a\x0f\x10\x10application/grpc";
     let begin =

@@ -10,7 +10,7 @@ use super::doors::free_port;
 use super::gateway_memory::{create_table, ok, operation};
 use super::process::{Scratch, Server, outcome, pinion};
 
-fn address_of(server: &Server, gateway: &str) -> SocketAddr {
+pub(super) fn address_of(server: &Server, gateway: &str) -> SocketAddr {
     let (_, rest) = server.said.split_once(&format!("{gateway} gateway on http://")).expect("it says where");
     rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address")
 }
@@ -135,7 +135,7 @@ fn a_low_open_file_limit_is_divided_by_port_and_lowers_the_threads() {
     let scratch = Scratch::new("gateway-shares");
     let flags = "--dynamodb-port 0 --s3-port 0 --sqs-port 0 --grpc-port 0 --gateway-threads 8";
     let server = start_with_open_files(&scratch, 1024, flags);
-    for warning in ["gateway-threads is lowered to 1 for the sqs gateway", "Raise memory to 512MiB"] {
+    for warning in ["gateway-threads is lowered to 1 for the sqs gateway", "Raise memory to 256MiB"] {
         assert!(server.said.contains(warning), "{}", server.said);
     }
     let list = b"GET / HTTP/1.1\r\nHost: localhost\r\nAuthorization: any\r\n\r\n";

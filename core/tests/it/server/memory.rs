@@ -17,17 +17,17 @@ const WRITTEN_BYTES: usize = 200 << 20;
 /// Keys of a mebibyte each, which clients ask for and do not read.
 const LARGE_KEYS: usize = 30;
 
-fn set(key: &str, value: &[u8]) -> Vec<u8> {
+pub(super) fn set(key: &str, value: &[u8]) -> Vec<u8> {
     let head = format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${}\r\n", key.len(), value.len());
     [head.as_bytes(), value, b"\r\n"].concat()
 }
 
-fn get(key: &str) -> Vec<u8> {
+pub(super) fn get(key: &str) -> Vec<u8> {
     format!("*2\r\n$3\r\nGET\r\n${}\r\n{key}\r\n", key.len()).into_bytes()
 }
 
 /// Bytes that do not compress, of any length up to a mebibyte.
-fn noise(seed: u64) -> Vec<u8> {
+pub(super) fn noise(seed: u64) -> Vec<u8> {
     let mut bytes = vec![0; 1 << 20];
     fastrand::Rng::with_seed(seed).fill(&mut bytes);
     bytes

@@ -14,6 +14,7 @@ mod limits;
 mod logs;
 mod memory;
 mod nodes;
+mod overload;
 mod process;
 mod reload;
 mod supervisor;

@@ -337,7 +337,7 @@ impl Apply {
     }
 
     #[inline]
-    fn read_context(&self, database: u8, at: Timestamp, time_ms: u64) -> tx::Context {
+    pub(super) fn read_context(&self, database: u8, at: Timestamp, time_ms: u64) -> tx::Context {
         let (time_shift_ms, level) = (self.state().time_shift_ms(), self.state().level().exec_level());
         let mut context = self.context(&Env {
             at,

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use futures_util::stream::{self, LocalBoxStream, StreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -118,6 +119,10 @@ impl Client {
         let frames =
             Vec::from_iter(bytes.chunks(7).map(|part| Ok(Frame::data(Bytes::copy_from_slice(part)))));
         let frames = stream::iter(frames).chain(stream::pending().take(stays_open.into())).boxed_local();
+        self.send_frames(path, frames).await
+    }
+
+    async fn send_frames(&self, path: &str, frames: Frames) -> hyper::Response<Incoming> {
         let request = hyper::Request::post(format!("http://localhost{path}"));
         let request =
             self.metadata.iter().fold(request, |request, (name, value)| request.header(*name, *value));
@@ -376,6 +381,29 @@ fn the_memory_limits_the_unary_calls() {
         assert_eq!(client.ask(HEALTH, b"").await, b"\x08\x01");
         drop(other_threads);
         client.ask(GET, KEY).await;
+    });
+}
+
+/// O1
+#[test]
+fn a_large_message_is_refused_if_the_memory_has_filled_while_it_arrived() {
+    run(async {
+        let client = Client::new().await;
+        let put = framed(&[&[&b"\x0a\x01k\x12\x80\x40"[..], &[0; 8 << 10]].concat()]);
+        for (taken_bytes, code) in [(BODIES_BYTES_MAX, Code::Unavailable), (BODIES_BYTES_MAX - 1, Code::Ok)] {
+            let parts = stream::iter(Vec::from_iter(put.chunks(5000).map(Bytes::copy_from_slice)));
+            let frames = parts.then(async |part| {
+                tokio::time::sleep(Duration::from_secs(2)).await;
+                Ok(Frame::data(part))
+            });
+            let others = async {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                client.grpc.memory.charge(taken_bytes)
+            };
+            let (response, _others) = join(client.send_frames(PUT, frames.boxed_local()), others).await;
+            assert_eq!(finish(response).await.0, code);
+            assert_eq!(client.ask(GET, KEY).await.is_empty(), code != Code::Ok);
+        }
     });
 }
 

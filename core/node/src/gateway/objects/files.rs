@@ -24,12 +24,12 @@ const RESERVED_BYTES: (u64, u64) = (256 << 20, 8 << 30);
 
 pub(super) struct Files {
     directory: Arc<Directory>,
+    pool: Pool,
     threads: Arc<Semaphore>,
 }
 
 struct Directory {
     path: PathBuf,
-    pool: Pool,
     /// Between its write and its rename, a partial file must not be replaced by a shorter one.
     /// A file must not be read before its name is durable, because the reader may then delete its own copy.
     locks: [Mutex<()>; 256],
@@ -77,10 +77,9 @@ impl Directory {
         synced
     }
 
-    fn read(&self, id: u128, offset: u64, len: usize) -> io::Result<Bytes> {
+    fn read(&self, id: u128, offset: u64, len: usize, mut bytes: Vec<u8>) -> io::Result<Bytes> {
         let lock = (!planted::is("object-read-before-sync")).then(|| self.lock(id));
-        let (mut file, mut bytes) =
-            (fs::File::open(self.path.join(path_of((id, true))))?, self.pool.buffer(len));
+        let mut file = fs::File::open(self.path.join(path_of((id, true))))?;
         drop(lock);
         file.seek(SeekFrom::Start(offset))?;
         if file.take(len as u64).read_to_end(&mut bytes)? < len {
@@ -115,8 +114,8 @@ impl Files {
         // This also covers a rename that the last process has not synced.
         (0..=u8::MAX).try_for_each(|section| sync(&path.join(section_name(section))))?;
         sync(&path).and_then(|()| sync(data_dir))?;
-        let directory = Arc::new(Directory { path, pool, locks: [const { Mutex::new(()) }; 256] });
-        Ok(Self { directory, threads: Arc::new(Semaphore::new(THREADS_MAX)) })
+        let directory = Arc::new(Directory { path, locks: [const { Mutex::new(()) }; 256] });
+        Ok(Self { directory, pool, threads: Arc::new(Semaphore::new(THREADS_MAX)) })
     }
 
     fn run<T: Send + 'static>(
@@ -136,7 +135,7 @@ impl Files {
 
 impl Volume for Files {
     fn pool(&self) -> Pool {
-        self.directory.pool.clone()
+        self.pool.clone()
     }
 
     fn write(&self, id: u128, offset: u64, bytes: Bytes, is_last: bool) -> Boxed<'_, io::Result<()>> {
@@ -144,7 +143,9 @@ impl Volume for Files {
     }
 
     fn read(&self, id: u128, offset: u64, len: usize) -> Boxed<'_, io::Result<Bytes>> {
-        self.run(move |directory| directory.read(id, offset, len))
+        // The allocator keeps a heap for each thread. Buffers from the disk threads would leave holes in many heaps.
+        let buffer = self.pool.buffer(len);
+        self.run(move |directory| directory.read(id, offset, len, buffer))
     }
 
     fn delete(&self, file: File) -> Boxed<'_, io::Result<()>> {
@@ -164,13 +165,12 @@ mod tests {
     fn a_file_is_not_read_before_its_name_is_durable() {
         let path = std::env::temp_dir().join(format!("pinion-object-files-{}", std::process::id()));
         fs::create_dir_all(path.join(section_name(0))).unwrap();
-        let directory =
-            Directory { path: path.clone(), pool: Pool::new(0), locks: [const { Mutex::new(()) }; 256] };
+        let directory = Directory { path: path.clone(), locks: [const { Mutex::new(()) }; 256] };
         let read = std::thread::scope(|scope| {
             // This thread acts as a writer whose sync of the directory fails after a while.
             let lock = directory.lock(7);
             fs::write(path.join(path_of((7, true))), b"a").unwrap();
-            let reader = scope.spawn(|| directory.read(7, 0, 1));
+            let reader = scope.spawn(|| directory.read(7, 0, 1, Vec::new()));
             std::thread::sleep(std::time::Duration::from_millis(100));
             fs::remove_dir_all(&path).unwrap();
             drop(lock);

@@ -14,6 +14,7 @@ use crate::command::operation::hash::{HGet, HGetAll, HLen, HRandField, HScan, HS
 use crate::command::operation::keyspace::{Query, Watch, Write};
 use crate::command::operation::reclaim::Reclaim;
 use crate::command::operation::{Encode, OperationBuf, Sequence};
+use crate::command::tx::Tx;
 use crate::encoding::part::{Part, parts};
 use crate::members::Level;
 use crate::reply::OwnedReply;
@@ -221,6 +222,22 @@ fn a_large_read_releases_the_shared_memory_and_completes() {
     let pool = &replica.apply.lookups().read_pool;
     assert_eq!(pool.held_bytes(), 0);
     assert!((8 << 20..10 << 20).contains(&pool.expected_bytes()), "{pool:?}");
+}
+
+/// O1
+#[test]
+fn a_row_that_a_read_has_fetched_ahead_counts_or_is_dropped() {
+    let Replica { apply, .. } = &Replica::open(4);
+    let (at, pool) = (apply.published(), &apply.lookups().read_pool);
+    let reads = [(); 3].map(|()| {
+        let mut tx = Tx::over_snapshot(&apply.tree().snapshot(at), apply.read_context(0, at, 0), None);
+        let cell = pinion_lsm::OwnedCell::Inline(vec![0; 3 << 20].into());
+        tx.supply_row(crate::RowKey::join(b"row", b""), Some((at, cell)));
+        tx
+    });
+    assert_eq!(pool.held_bytes(), 6 << 20);
+    drop(reads);
+    assert_eq!(pool.held_bytes(), 0);
 }
 
 /// Nearly every seek lands behind these fields, and then reaches only the first 32 of them.

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use pinion_lsm::{Cell, Get, OwnedCell, Probe, ReadError, Tree};
 use pinion_wal::task::{Class, Join};
 
-use super::{Done, Interrupt, Pieces, Source, Tx};
+use super::{Done, Interrupt, Pieces, Reservation, Source, Tx};
 use crate::encoding::row::{DEADLINE_BYTES, HEAD_BYTES_MAX, Row};
-use crate::limits::{FETCH_AHEAD_ROWS, READ_ROWS_IN_FLIGHT};
+use crate::limits::{FETCH_AHEAD_ROWS, READ_ROWS_IN_FLIGHT, READ_TASK_BYTES_MAX};
 use crate::{Key, Keyspace, RowKey, RowKind, Timestamp};
 
 /// The newest version of a row, if there is one.
@@ -128,7 +128,7 @@ type Fetched = Result<Option<(Timestamp, OwnedCell)>, ReadError>;
 /// Spares the task of a read another search for the row that has ended its run on the stack.
 pub(super) enum ColdRow {
     Missed(Probe),
-    Read(RowKey, Option<(Timestamp, OwnedCell)>),
+    Read(RowKey, Option<(Timestamp, OwnedCell)>, Reservation),
 }
 
 impl Tx {
@@ -137,9 +137,12 @@ impl Tx {
         if let ColdRow::Missed(probe) = *self.cold_row.take()? { Some(probe) } else { None }
     }
 
-    /// Supplies the result of such a read, at the timestamp of this transaction.
+    /// Supplies the result of such a read, at the timestamp of this transaction. The program may wait for other rows
+    /// before it uses this one. So the row counts as memory of the read tasks, and is dropped if they have no room.
     pub fn supply_row(&mut self, row: RowKey, version: Option<(Timestamp, OwnedCell)>) {
-        self.cold_row = Some(Box::new(ColdRow::Read(row, version)));
+        let mut memory = self.context.lookups.read_pool.reserve(READ_TASK_BYTES_MAX);
+        let fits = memory.grow(version.as_ref().map_or(0, |(_, cell)| cell.borrow().bytes().len()));
+        self.cold_row = fits.then(|| Box::new(ColdRow::Read(row, version, memory)));
     }
 
     fn metadata_row(&self, key: &Key<'_>) -> RowKey {
@@ -255,9 +258,10 @@ impl Tx {
             };
         }
         if let Some(cold) =
-            self.cold_row.take_if(|cold| matches!(&**cold, ColdRow::Read(name, _) if **name == *row))
-            && let ColdRow::Read(_, version) = *cold
+            self.cold_row.take_if(|cold| matches!(&**cold, ColdRow::Read(name, ..) if **name == *row))
+            && let ColdRow::Read(_, version, memory) = *cold
         {
+            drop(memory);
             return self.fetched(version);
         }
         match self.peek(row, bytes_max)? {
