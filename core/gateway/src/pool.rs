@@ -142,12 +142,19 @@ impl Reservation {
         self.grow_below(self.pool.0.admitted_bytes_max, bytes)
     }
 
+    /// Fails if the other reservations have filled the pool since this one was made.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn check_room(&self) -> Result<(), Exhausted> {
+        self.check_below(self.pool.bytes_max(), 0)
+    }
+
     fn grow_below(&mut self, others_max: usize, bytes: usize) -> Result<(), Exhausted> {
-        if self.bytes + bytes > SMALL_BYTES_MAX && self.pool.used() - self.bytes >= others_max {
-            return Err(Exhausted);
-        }
-        self.charge(bytes);
-        Ok(())
+        self.check_below(others_max, bytes).map(|()| self.charge(bytes))
+    }
+
+    fn check_below(&self, others_max: usize, bytes: usize) -> Result<(), Exhausted> {
+        let fits = self.bytes + bytes <= SMALL_BYTES_MAX || self.pool.used() - self.bytes < others_max;
+        if fits { Ok(()) } else { Err(Exhausted) }
     }
 
     /// Adds bytes as [`Pool::charge`] does.

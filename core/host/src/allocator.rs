@@ -12,7 +12,7 @@ pub use recent::keep_recent_blocks;
 const SMALL_BYTES_MAX: usize = 8 << 10;
 /// The address space that mimalloc reserves at a time, in KiB. It doubles this after every eight steps.
 const RESERVE_KIB: libc::c_long = 32 << 10;
-/// Up to this setting `memory`, the heaps would waste too much of it in huge pages.
+/// The largest value of the setting `memory` at which the server turns huge pages off.
 const SMALL_PAGES_MEMORY_BYTES_MAX: u64 = 512 << 20;
 
 /// The global allocator of the server.
@@ -112,7 +112,7 @@ pub fn give_back_what_is_freed() {
 /// Turns transparent huge pages off for a process with little memory. With them, the heap of each thread takes
 /// several MiB, however little it holds.
 #[doc(hidden)]
-pub fn fit_pages_to(memory_bytes: u64) {
+pub fn disable_huge_pages_if_small(memory_bytes: u64) {
     if memory_bytes <= SMALL_PAGES_MEMORY_BYTES_MAX {
         // SAFETY: the calls set flags and take no pointer. If one fails, the process only takes more memory.
         unsafe {

@@ -89,7 +89,7 @@ mod tests {
                     Some(format!("{cpu},{}\n", cpu.parse::<usize>().ok()? ^ sibling_bit))
                 }
             };
-            let budget = expected.len() as u64 * pinion_host::config::MEMORY_BYTES_PER_CORE_MIN;
+            let budget = expected.len() as u64 * pinion_host::config::SAFE_MEMORY_BYTES_PER_CORE;
             let resources = combine(&Vec::from_iter(mask), None, &read);
             assert_eq!(resources.default_cpus(Some(budget), &mut Vec::new()), expected, "{nodes:?}");
         }

@@ -12,7 +12,9 @@ use pinion_command::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
 use pinion_command::mesh::publish::Published;
 use pinion_command::protocol::card::Card;
 use pinion_host::allocator;
-use pinion_host::config::{ClientRules, Config, ConfigError, Live, Nodes, Notifications, TlsRules};
+use pinion_host::config::{
+    ClientRules, Config, ConfigError, Live, Nodes, Notifications, SAFE_MEMORY_BYTES_PER_CORE, TlsRules,
+};
 use pinion_host::host::linux::{Cores, Doors, HostOptions, Opening, Plan, StartError, Way, choose_backend};
 use pinion_host::host::{Tsc, text_file};
 use pinion_host::observe::board::Board;
@@ -50,8 +52,7 @@ use crate::admin::http::Port;
 use crate::signal::{Asked, StopSignals};
 
 /// With less memory than this, a mix of overloads can exceed it by more than a tenth.
-const SAFE_MEMORY_MIB: u64 = 256;
-const SAFE_MEMORY_MIB_PER_CORE: u64 = 128;
+const SAFE_MEMORY_BYTES: u64 = 256 << 20;
 
 /// Of the memtable budget of a core, one memtable is sealed at this part, so that several can be on their way to disk.
 const MEMTABLE_SEAL_PART: usize = 4;
@@ -75,7 +76,7 @@ pub fn run(config: &Config, load: Load<'_>) -> Result<(), NodeError> {
 pub fn run_with_warnings(config: &Config, load: Load<'_>, warnings: &[String]) -> Result<(), NodeError> {
     allocator::give_back_what_is_freed();
     super::code::put_on_huge_pages();
-    allocator::fit_pages_to(config.memory_bytes);
+    allocator::disable_huge_pages_if_small(config.memory_bytes);
     let signals = StopSignals::take_over()
         .map_err(|cause| NodeError::System { what: "cannot install the signal handlers", cause })?;
     let logs = Logs::start(&config.logs)
@@ -148,7 +149,7 @@ fn serve(
     let gateway_line =
         if gateway_bytes > 0 { format!(", gateways {} MiB", gateway_bytes >> 20) } else { String::new() };
     say(&format!("memory: {} MiB ({ledger}{gateway_line})", config.memory_bytes >> 20));
-    let safe_mib = SAFE_MEMORY_MIB.max(config.cpus.len() as u64 * SAFE_MEMORY_MIB_PER_CORE);
+    let safe_mib = SAFE_MEMORY_BYTES.max(config.cpus.len() as u64 * SAFE_MEMORY_BYTES_PER_CORE) >> 20;
     if config.memory_bytes < safe_mib << 20 {
         warn!(target: NODE, "overload can exceed a memory budget this small. Raise memory to {safe_mib}MiB or more");
     }

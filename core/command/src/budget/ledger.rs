@@ -114,7 +114,8 @@ impl Ledger {
         self.with(Use::Nodes, NODES_PART_OF)
     }
 
-    /// A small budget gives the program itself up to two fifths of the cache, and then a quarter of the memtables. Call it last.
+    /// Reserves memory for the program's code and heaps. If the unassigned rest is too small, it takes up to
+    /// two fifths of the cache, and then up to a quarter of the memtables. Call it last.
     #[doc(hidden)]
     #[must_use]
     pub fn with_program(mut self) -> Self {

@@ -15,7 +15,7 @@ use super::item::Packed;
 use super::layout::Place;
 use super::reply::{Capacity, Detail};
 use super::table::Table;
-use super::value::Item;
+use super::value::{Item, item_size};
 use super::write::{Metrics, Verb, Write, WriteRequest};
 use super::{DynamoDb, to_json};
 use crate::access::{Caller, Right};
@@ -26,6 +26,8 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The JSON of an item can be 7 times its size.
 const RESPONSE_JSON_BYTES_MAX: usize = 24 << 20;
 const CONCURRENT_GETS: usize = 25;
+/// A batch writes about this much at a time. All of the largest batch at once would overload a small budget.
+const CONCURRENT_WRITE_BYTES: usize = 1 << 20;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "PascalCase")]
@@ -190,23 +192,32 @@ impl DynamoDb {
         };
         self.catalog.with_all(&names, check).await?;
 
-        let results = join_all(writes.iter().map(async |(write, ..)| Ok(self.write(write).await?.1))).await;
-        let (mut reply, mut capacity) = (BatchWriteReply::default(), Capacity::default());
-        let mut left = writes.len();
-        for ((Write { target, .. }, verb, label), result) in writes.into_iter().zip::<Vec<Result<_>>>(results)
-        {
-            match result {
-                Ok(units) => capacity.merge(units),
-                // The batch fails as a whole if no write was applied, or if the outcome of one is unknown.
-                Err(error) if !error.kind.is_transient() || left == 1 => return Err(error),
-                Err(_) => {
-                    left -= 1;
-                    reply.unprocessed_items.entry(label).or_default().push(match verb {
-                        Verb::Put => Entry::PutRequest { item: target },
-                        _ => Entry::DeleteRequest { key: target },
-                    });
-                }
+        let largest = writes.iter().map(|(write, ..)| item_size(&write.target)).fold(1, usize::max);
+        let mut results = Vec::new();
+        for round in writes.chunks(CONCURRENT_WRITE_BYTES.div_ceil(largest)) {
+            results.extend(join_all(round.iter().map(|(write, ..)| self.write(write))).await);
+            // Each further round could wait for the same timeout.
+            if results.iter().any(Result::is_err) {
+                break;
             }
+        }
+        let (mut reply, mut capacity) = (BatchWriteReply::default(), Capacity::default());
+        let (mut left, mut results) = (results.len(), results.into_iter());
+        for (Write { target, .. }, verb, label) in writes {
+            match results.next() {
+                Some(Ok((_, units))) => {
+                    capacity.merge(units);
+                    continue;
+                }
+                // The batch fails as a whole if no write was applied, or if the outcome of one is unknown.
+                Some(Err(error)) if !error.kind.is_transient() || left == 1 => return Err(error),
+                Some(Err(_)) => left -= 1,
+                None => {}
+            }
+            reply.unprocessed_items.entry(label).or_default().push(match verb {
+                Verb::Put => Entry::PutRequest { item: target },
+                _ => Entry::DeleteRequest { key: target },
+            });
         }
         reply.consumed_capacity = capacity.list(request.return_consumed_capacity);
         Ok(reply)

@@ -43,7 +43,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::{Either, LocalBoxFuture, join, select};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use hyper::body::{Frame, Incoming};
@@ -52,7 +52,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
@@ -72,6 +72,8 @@ const RESOURCE: &str = "grpc:kv";
 const STREAMS_MAX: u32 = 128;
 /// The calls of a thread, for each kind other than unary calls.
 const OTHER_CALLS_MAX: usize = 1024;
+/// An eviction waits this long for the first call of a new connection. Otherwise its client would only queue again.
+const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const METADATA_BYTES_MAX: u32 = 8 << 10;
 /// What a client may send ahead on one connection. One stream may use half of it.
 const WINDOW_BYTES: u32 = 256 << 10;
@@ -288,9 +290,11 @@ impl Server for Grpc {
     ) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let connection = Rc::new(Connection::new(self.memory.clone()));
-            let is_used = Cell::new(false);
+            let (is_used, first_call) = (Cell::new(false), Notify::new());
             let service = service_fn(|request| {
-                is_used.set(true);
+                if !is_used.replace(true) {
+                    first_call.notify_one();
+                }
                 let (grpc, connection) = (self.clone(), connection.clone());
                 // The large future is allocated when the call begins. Many calls can wait for that, and most
                 // are then refused under overload.
@@ -313,9 +317,10 @@ impl Server for Grpc {
                     connection.close.notified().await;
                 }
             };
+            let eviction = join(eviction, timeout(FIRST_CALL_TIMEOUT, first_call.notified()));
             // hyper has reported a protocol error to the client already.
             let serve = async {
-                if let Either::Right(_) = select(&mut served, eviction).await {
+                if let Either::Right(_) = select(&mut served, pin!(eviction)).await {
                     Pin::new(&mut served).graceful_shutdown();
                     select(served, pin!(connection.released())).await;
                 }

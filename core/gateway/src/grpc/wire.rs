@@ -3,6 +3,7 @@
 //! tonic's generated servers allocate a message before a handler can refuse it, and do not report when a
 //! response has left. The framing is done here, so that both directions count against one memory budget.
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ pub const MESSAGE_BYTES_MAX: usize = kv::VALUE_BYTES_MAX + (64 << 10);
 pub const SMALL_BYTES_MAX: usize = 1 << 10;
 /// The time for a client to send a request, and to take a large response.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
-const RELEASE_POLL: Duration = Duration::from_millis(500);
+/// An evicted connection stays open for at least this long after its last call, so that the response can leave.
+const QUIET_TIME: Duration = Duration::from_millis(500);
 /// A flag for compression, and the length.
 const HEADER_BYTES: usize = 5;
 
@@ -130,24 +132,29 @@ pub struct Connection {
     pub close: Notify,
     /// Each call that an eviction must wait for holds a clone.
     calls: Arc<()>,
+    /// Whether a call has held it since the last check.
+    was_held: Cell<bool>,
 }
 
 impl Connection {
     pub fn new(memory: Pool) -> Self {
-        Self { memory, close: Notify::new(), calls: Arc::default() }
+        Self { memory, close: Notify::new(), calls: Arc::default(), was_held: Cell::new(false) }
     }
 
     /// Keeps an evicted connection open until the result is dropped.
     pub fn hold(&self) -> Arc<()> {
+        self.was_held.set(true);
         self.calls.clone()
     }
 
-    /// Waits until nothing has held the connection at two checks in a row. The last response has then left.
+    /// Waits until nothing has held the connection for [`QUIET_TIME`].
     pub async fn released(&self) {
-        let mut checks = 0;
-        while checks < 2 {
-            sleep(RELEASE_POLL).await;
-            checks = if Arc::strong_count(&self.calls) > 1 { 0 } else { checks + 1 };
+        loop {
+            self.was_held.set(Arc::strong_count(&self.calls) > 1);
+            sleep(QUIET_TIME).await;
+            if !self.was_held.get() {
+                return;
+            }
         }
     }
 }
@@ -176,11 +183,13 @@ pub struct Messages {
     bytes_max: usize,
     /// The memory of the last request.
     reserved: Option<Reservation>,
+    /// Whether a message has arrived. The call then counts as running.
+    has_begun: bool,
 }
 
 impl Messages {
     pub fn new(connection: Rc<Connection>, body: Incoming, fields: &'static [u32], bytes_max: usize) -> Self {
-        Self { connection, body, unread: Bytes::new(), fields, bytes_max, reserved: None }
+        Self { connection, body, unread: Bytes::new(), fields, bytes_max, reserved: None, has_begun: false }
     }
 
     /// Waits for unread bytes or the end of the stream.
@@ -224,11 +233,13 @@ impl Messages {
             )));
         }
         if len > SMALL_BYTES_MAX {
-            self.reserved.insert(self.connection.memory.charge(0)).admit(len).map_err(kv::Error::from)?;
+            let reserved = self.reserved.insert(self.connection.memory.charge(0));
+            if self.has_begun { reserved.grow(len) } else { reserved.admit(len) }.map_err(kv::Error::from)?;
         }
         let bytes = self.take(len).await?;
+        self.has_begun = true;
         // A request takes four times its size while it runs, so not all admitted ones can run together.
-        self.reserved.as_mut().map_or(Ok(()), |reserved| reserved.grow(0)).map_err(kv::Error::from)?;
+        self.reserved.as_ref().map_or(Ok(()), Reservation::check_room).map_err(kv::Error::from)?;
         Ok(Some(bytes))
     }
 

@@ -256,6 +256,9 @@ pub const SENTINEL_NAME: &str = "mymaster";
 const PORT: u16 = 6379;
 /// The least memory a core works with, in bytes.
 pub const MEMORY_BYTES_PER_CORE_MIN: u64 = 96 << 20;
+/// With less memory than this for each core, overload can exceed the setting `memory` by more than a tenth.
+#[doc(hidden)]
+pub const SAFE_MEMORY_BYTES_PER_CORE: u64 = 128 << 20;
 
 /// Where values come from, before they are judged.
 #[derive(Default)]

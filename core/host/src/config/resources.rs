@@ -1,7 +1,7 @@
 //! Fits the cores and the memory budget into the limits of the machine, the cgroup and the process.
 
 use super::values::{bytes, parse_bytes, parse_cpus, show_bytes};
-use super::{ConfigError, Given, Hardware, MEMORY_BYTES_PER_CORE_MIN};
+use super::{ConfigError, Given, Hardware, MEMORY_BYTES_PER_CORE_MIN, SAFE_MEMORY_BYTES_PER_CORE};
 
 /// The default memory budget, in fifths of the tightest limit.
 const MEMORY_FIFTHS: u64 = 2;
@@ -52,14 +52,15 @@ impl Resources {
 
     /// The best CPUs in ascending order, as many as every limit and the `memory` setting allow.
     pub fn default_cpus(&self, budget_bytes: Option<u64>, warnings: &mut Vec<String>) -> Vec<usize> {
-        let (memory_bytes, memory_name) = match budget_bytes {
-            Some(bytes) => (bytes, "the memory setting"),
-            None => (self.usable_bytes() / 100 * MINIMUM_BUDGETS_PERCENT, "the available memory"),
+        let minimum_budgets_bytes = self.usable_bytes() / 100 * MINIMUM_BUDGETS_PERCENT;
+        let memory_limit = match budget_bytes {
+            Some(bytes) => (bytes / SAFE_MEMORY_BYTES_PER_CORE, "the memory setting"),
+            None => (minimum_budgets_bytes / MEMORY_BYTES_PER_CORE_MIN, "the available memory"),
         };
         let limits = [
             // Rounded down: a cgroup that exhausts its quota is paused for the rest of the period.
             self.cpu_quota.map(|cpus| (cpus as u64, "the cgroup's CPU quota")),
-            Some((memory_bytes / MEMORY_BYTES_PER_CORE_MIN, memory_name)),
+            Some(memory_limit),
             self.address_space_bytes
                 .map(|bytes| (bytes / ADDRESS_SPACE_BYTES_PER_CORE, "the address space limit")),
         ];
@@ -184,6 +185,7 @@ mod tests {
             Ok((vec![4, 5], 1024, String::new()))
         );
         assert_eq!(fit(&machine(8, 4096), &[("memory", "256MiB")]).unwrap().0, [0, 1]);
+        assert_eq!(fit(&machine(8, 4096), &[("memory", "384MiB")]).unwrap().0, [0, 1, 2]);
         for (flags, cause) in [
             (&[("memory", "2GiB")][..], "the cgroup's memory limit is 1GiB"),
             (&[("memory", "1GiB"), ("cores", "0-15")], "name fewer CPUs"),

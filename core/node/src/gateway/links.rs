@@ -92,11 +92,14 @@ impl Links {
         commands.reserve(batch.iter().map(|call| call.command.len()).sum());
         batch.iter().for_each(|call| commands.extend_from_slice(&call.command));
         link.send(commands);
+        let mut is_reusable = true;
         for mut call in batch {
             let reply = link.receive(call.reply_memory.as_mut()).await?;
+            // A core that has no memory for a command discards all further input of that link.
+            is_reusable = !reply.as_ref().is_err_and(|error| error.starts_with("OVERLOADED"));
             call.answer(reply);
         }
-        self.idle.borrow_mut().push(link);
+        self.idle.borrow_mut().extend(is_reusable.then_some(link));
         Ok(())
     }
 }

@@ -14,9 +14,13 @@ use super::process::{Scratch, Server};
 const MEMORY_MIB: u64 = 256;
 
 fn start(scratch: &Scratch, gateway: &str) -> (Server, SocketAddr) {
+    start_with(scratch, gateway, MEMORY_MIB)
+}
+
+fn start_with(scratch: &Scratch, gateway: &str, memory_mib: u64) -> (Server, SocketAddr) {
     let (cpu, port) = (super::cpus(1).expect("a CPU"), format!("--{gateway}-port"));
     let server =
-        Server::start(scratch, &["--cores", &cpu, "--memory", &format!("{MEMORY_MIB}MiB"), &port, "0"]);
+        Server::start(scratch, &["--cores", &cpu, "--memory", &format!("{memory_mib}MiB"), &port, "0"]);
     let (_, rest) = server.said.split_once(" gateway on http://").expect("it says where");
     let address = rest.split_whitespace().next().and_then(|at| at.parse().ok()).expect("an address");
     (server, address)
@@ -102,6 +106,41 @@ fn unread_responses_make_a_gateway_refuse_large_reads() {
     check_peak_of(&server, MEMORY_MIB, "unread responses");
     drop(stalled);
     assert!((0..1000).any(|_| stall(address, &batch).0 == 200), "the memory does not return");
+}
+
+fn large_item(key: usize) -> Json {
+    json!({ "p": { "N": key.to_string() }, "v": { "S": "x".repeat(409_000) } })
+}
+
+#[test]
+fn an_idle_server_takes_the_largest_batch_of_writes_whole() {
+    let scratch = Scratch::new("largest-batch");
+    let (_server, address) = start_with(&scratch, "dynamodb", 128);
+    create_table(address);
+    let puts = Vec::from_iter((0..25).map(|key| json!({ "PutRequest": { "Item": large_item(key) } })));
+    let batch = operation("BatchWriteItem", &json!({ "RequestItems": { "tab": puts } }).to_string());
+    let response = ok(address, &batch);
+    assert!(response == r#"{"UnprocessedItems":{}}"#, "the response has {} bytes", response.len());
+}
+
+#[test]
+fn a_request_that_a_core_refuses_does_not_fail_the_next() {
+    let scratch = Scratch::new("refused-input");
+    let (server, address) = start(&scratch, "dynamodb");
+    create_table(address);
+    let put = |item: Json| operation("PutItem", &json!({ "TableName": "tab", "Item": item }).to_string());
+    let incomplete = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\n{}", "x".repeat(99_000));
+    let mut hoarders = Vec::new();
+    let refusal = (0..30).find_map(|_| {
+        for _ in 0..30 {
+            let mut stream = TcpStream::connect(server.address).expect("it listens");
+            stream.write_all(incomplete.as_bytes()).expect("it reads");
+            hoarders.push(stream);
+        }
+        Some(stall(address, &put(large_item(0))).0).filter(|status| *status != 200)
+    });
+    assert_eq!(refusal, Some(503));
+    ok(address, &put(json!({ "p": { "N": "1" } })));
 }
 
 /// O1: an eighth of the memory has room for 341 connections.

@@ -311,7 +311,10 @@ fn a_batch_reports_exactly_what_it_has_not_done() {
         let mut partial = 0;
         for round in 0..30 {
             let keys = Vec::from_iter((0..8).map(|number| key(round, number)));
-            let puts = Json::from_iter(keys.iter().map(|key| json!({ "PutRequest": { "Item": key } })));
+            // Such large items are written a few at a time.
+            let value = json!({ "v": s("x".repeat(if round % 3 == 0 { 300_000 } else { 0 })) });
+            let items = Vec::from_iter(keys.iter().map(|key| with(key.clone(), value.clone())));
+            let puts = Json::from_iter(items.iter().map(|item| json!({ "PutRequest": { "Item": item } })));
             memory.failure_percent.set(15);
             let Ok(reply) = node.call("BatchWriteItem", &json!({ "RequestItems": { "tab": puts } })).await
             else {
@@ -325,7 +328,7 @@ fn a_batch_reports_exactly_what_it_has_not_done() {
                 rest = reply["UnprocessedKeys"].clone();
             }
             found.extend(left.iter().map(|put| put["PutRequest"]["Item"].clone()));
-            assert_eq!(sorted(found), keys);
+            assert!(sorted(found) == items, "round {round}");
             partial += usize::from(!left.is_empty());
         }
         assert!(partial > 3);

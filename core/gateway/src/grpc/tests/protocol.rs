@@ -19,8 +19,10 @@ use super::*;
 use crate::Server as _;
 use crate::access::{Caller, Directory, Right};
 use crate::codec::Field as _;
+use crate::grpc::wire::Connection;
 use crate::grpc::{Grpc, LocalExecutor, OTHER_CALLS_MAX};
 use crate::http::BODIES_BYTES_MAX;
+use crate::pool::Pool;
 
 const PUT: &str = "/RawKV/RawPut";
 const GET: &str = "/RawKV/RawGet";
@@ -374,7 +376,7 @@ fn a_watch_ends_with_its_client_its_deadline_or_its_rights() {
 #[test]
 fn the_memory_limits_the_unary_calls() {
     run(async {
-        assert_eq!(crate::pool::Pool::new(32 << 20).calls().available_permits(), 2048);
+        assert_eq!(Pool::new(32 << 20).calls().available_permits(), 2048);
         let client = Client::new().await;
         let other_threads = client.grpc.memory.calls().try_acquire_many_owned(4096).unwrap();
         assert_eq!(client.call(GET, &[KEY]).await.0, Code::Unavailable);
@@ -408,6 +410,23 @@ fn a_large_message_is_refused_if_the_memory_has_filled_while_it_arrived() {
 }
 
 #[test]
+fn a_running_transaction_can_use_the_memory_that_new_requests_cannot() {
+    run(async {
+        let client = Client::new().await;
+        let pair = [&b"\x0a\x01k\x12\x80\x40"[..], &[0; 8 << 10]].concat();
+        let _others = client.grpc.memory.charge(BODIES_BYTES_MAX / 2);
+        let write = [&b"\x22\x86\x40"[..], &pair].concat();
+        for (path, bytes, code) in [
+            (PUT, framed(&[&pair]), Code::Unavailable),
+            (TRANSACT, framed(&[BEGIN, &write, COMMIT]), Code::Ok),
+        ] {
+            let frames = stream::iter([Ok(Frame::data(bytes.into()))]).boxed_local();
+            assert_eq!(finish(client.send_frames(path, frames).await).await.0, code, "{path}");
+        }
+    });
+}
+
+#[test]
 fn unread_responses_hold_memory_until_the_client_is_disconnected() {
     run(async {
         let client = Client::new().await;
@@ -433,6 +452,33 @@ fn an_evicted_connection_waits_for_its_transactions_but_not_for_its_watches() {
         assert_eq!(finish(transaction).await.0, Code::Aborted, "it ends only by its own timeout");
         assert!(watch.into_body().collect().await.is_err());
         assert!((30..33).contains(&begun.elapsed().as_secs()));
+    });
+}
+
+#[test]
+fn a_new_connection_is_not_evicted_before_its_first_call() {
+    run(async {
+        let client = Client::evicted_after(Duration::ZERO).await;
+        client.memory.sleep(500).await;
+        client.ask(PUT, PAIR).await;
+        client.memory.sleep(100).await;
+        assert!(client.sender.is_closed());
+    });
+}
+
+#[test]
+fn an_evicted_connection_leaves_time_for_the_response_to_a_short_call() {
+    run(async {
+        let (connection, begun) = (Connection::new(Pool::new(1 << 20)), Instant::now());
+        let calls = async {
+            for (start_ms, end_ms) in [(0, 100), (900, 990)] {
+                tokio::time::sleep_until(begun + Duration::from_millis(start_ms)).await;
+                let _hold = connection.hold();
+                tokio::time::sleep_until(begun + Duration::from_millis(end_ms)).await;
+            }
+        };
+        join(calls, connection.released()).await;
+        assert!((1490..2000).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
     });
 }
 
