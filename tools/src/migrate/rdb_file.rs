@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use pinion_shard::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use pinion_shard::limits::{FIELD_BYTES_MAX, KEY_BYTES_MAX, STREAM_ENTRY_BYTES_MAX, VALUE_BYTES_MAX};
 use pinion_shard::operation::json;
 use pinion_shard::rdb::{self, Format, Item, crc64, kind, module};
 
@@ -168,17 +168,15 @@ impl<'a> Reader<'a> {
         current: &mut Option<Key>,
     ) -> Result<Record<'a>, Stop> {
         let start = self.offset();
-        let mut longest = 0;
+        let mut excess = None;
         let unsupported = match (number, Format::of(number, self.version)) {
             (kind::STRING, _) => take_string(&mut self.rest)
                 .map(|string| (string.len() > STRING_BYTES_MAX).then(|| "string above 512 MiB".to_owned())),
             (_, Some(format)) => visit(format, &mut self.rest, |item| {
-                longest = longest.max(longest_string(&item));
+                excess = excess.or_else(|| exceeded_limit(&item));
                 Ok(())
             })
-            .map(|()| {
-                (longest > VALUE_BYTES_MAX).then(|| "collection with a string above 16 MiB".to_owned())
-            }),
+            .map(|()| excess.map(str::to_owned)),
             (module::KIND, _) => {
                 self.skip_module().map(|name| match module::decode(&self.file[start..self.offset()]) {
                     Some(module::Value::Json(text)) => json::canonical(&text).is_err().then(|| {
@@ -245,13 +243,25 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn longest_string(item: &Item<'_>) -> usize {
-    match item {
+/// Describes the collection of an item that is beyond a limit of Pinion.
+fn exceeded_limit(item: &Item<'_>) -> Option<&'static str> {
+    let longest = match item {
         Item::Element(string) | Item::Scored { member: string, .. } => string.len(),
         Item::Field { field, value, .. } => field.len().max(value.len()),
-        Item::Entry { fields, .. } => fields.iter().map(|field| field.len()).max().unwrap_or(0),
-        _ => 0,
-    }
+        Item::Entry { fields, .. } => {
+            let lengths = fields.iter().map(|field| field.len());
+            if lengths.clone().sum::<usize>() > STREAM_ENTRY_BYTES_MAX {
+                return Some("stream with an entry above 17 MiB");
+            }
+            lengths.max()?
+        }
+        Item::Group { name, .. } | Item::Consumer { name, .. } => {
+            return (name.len() > FIELD_BYTES_MAX)
+                .then_some("stream with a group or consumer name above 32 KiB");
+        }
+        Item::Counters { .. } | Item::Pending { .. } => return None,
+    };
+    (longest > VALUE_BYTES_MAX).then_some("collection with a string above 16 MiB")
 }
 
 /// Says what a file without an RDB header is, and what to do with it.

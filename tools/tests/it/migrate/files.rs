@@ -75,6 +75,29 @@ fn unsupported_and_oversized_keys_are_reported_and_field_expiry_is_kept() {
 }
 
 #[test]
+fn the_check_names_the_streams_beyond_a_limit() {
+    let Some(servers) = Servers::start("large-streams") else { return };
+    let mut old = connect(&servers.old);
+    let (value, name) = (vec![b'v'; 9 << 20], "n".repeat((32 << 10) + 1));
+    old.call(&[b"XADD", b"entry", b"1", b"a", &value, b"b", &value]).expect("it answers");
+    ok(&mut old, &format!("XGROUP CREATE group {name} 0 MKSTREAM"));
+    ok(&mut old, "XGROUP CREATE consumer g 0 MKSTREAM");
+    ok(&mut old, &format!("XGROUP CREATECONSUMER consumer g {name}"));
+    ok(&mut old, &format!("XGROUP CREATE fitting {} 0 MKSTREAM", &name[1..]));
+    ok(&mut old, "SAVE");
+    let report = servers.ctl("import dump.rdb --check", false);
+    for line in [
+        "\"entry\": stream with an entry above 17 MiB",
+        "\"group\": stream with a group or consumer name above 32 KiB",
+        "\"consumer\": stream with a group or consumer name above 32 KiB",
+    ] {
+        assert!(report.contains(line), "{report}");
+    }
+    servers.ctl("import dump.rdb --address NEW --skip-unsupported", true);
+    assert_eq!(ok(&mut connect(&servers.new), "EXISTS fitting"), Value::Int(1));
+}
+
+#[test]
 fn documents_and_filters_are_exported_and_imported() {
     let Some(servers) = Servers::start("modules") else { return };
     let mut new = connect(&servers.new);
