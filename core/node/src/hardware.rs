@@ -4,9 +4,10 @@ use std::path::Path;
 
 use pinion_host::config::{Hardware, Resources};
 use pinion_host::host::pin;
+use pinion_host::observe::vitals::Facts;
 use rustix::process::{Resource, getrlimit};
 
-use super::{cgroup, topology};
+use super::{Supervisor, cgroup, topology};
 
 /// The CPUs of the affinity mask, and the tightest limit on memory.
 #[must_use]
@@ -23,6 +24,16 @@ pub fn resources() -> Resources {
         permitted_cpus: pin::permitted(),
         ..combine(&pin::available(), address_space, &|path| std::fs::read_to_string(path).ok())
     }
+}
+
+/// What INFO says about the process and its machine.
+pub(crate) fn facts(config_file: Option<&Path>) -> Facts {
+    let mut facts = Facts::default();
+    facts.executable = std::env::current_exe().unwrap_or_default();
+    facts.config_file = config_file.and_then(|path| std::path::absolute(path).ok()).unwrap_or_default();
+    facts.is_supervised = Supervisor::of_environment().is_present();
+    facts.machine_bytes = total_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default());
+    facts
 }
 
 fn combine(cpus: &[usize], address_space_bytes: Option<u64>, read: cgroup::Read<'_>) -> Resources {

@@ -388,6 +388,7 @@ impl Node {
         });
         settings.run_id = format!("{a:016x}{b:016x}{:08x}", c >> 32);
         settings.process_id = std::process::id();
+        settings.vitals.set_facts(super::hardware::facts(config.file.as_deref()));
         settings.live = Published::new(live);
         // Replaced by the layout that the directory has.
         let founding = Founding::alone(ClusterId(1), NodeId(1));

@@ -19,6 +19,10 @@ impl Supervisor {
         Self(std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()))
     }
 
+    pub(crate) const fn is_present(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// The server takes clients.
     pub fn ready(&self, status: &str) {
         self.tell(&format!("READY=1\nSTATUS={status}"));

@@ -1,6 +1,8 @@
 //! What the system says about the process: memory and CPU, for INFO. The thread that waits for signals reads it from time
 //! to time; cores look at what it read last, because a core asks nobody.
 
+use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How often it is read, in milliseconds.
@@ -15,6 +17,22 @@ pub struct Vitals {
     resident_bytes_max: AtomicU64,
     user_micros: AtomicU64,
     system_micros: AtomicU64,
+    facts: OnceLock<Facts>,
+}
+
+/// What does not change while the process runs.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Facts {
+    /// The absolute path of the program.
+    pub executable: PathBuf,
+    /// The absolute path of the configuration file. It is empty if there is none.
+    pub config_file: PathBuf,
+    /// Whether the process reports its state to systemd.
+    pub is_supervised: bool,
+    /// The memory of the machine.
+    pub machine_bytes: u64,
 }
 
 /// The figures of [`Vitals`] at one moment.
@@ -37,6 +55,19 @@ impl Vitals {
         self.resident_bytes_max.store(figures.resident_bytes_max, Ordering::Relaxed);
         self.user_micros.store(figures.user_micros, Ordering::Relaxed);
         self.system_micros.store(figures.system_micros, Ordering::Relaxed);
+    }
+
+    /// Stores the facts. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn set_facts(&self, facts: Facts) {
+        let _ = self.facts.set(facts);
+    }
+
+    /// `None` if nobody has stored them, as in the simulator.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn facts(&self) -> Option<&Facts> {
+        self.facts.get()
     }
 
     /// What was read last.

@@ -96,3 +96,21 @@ fn rewrites_follow_symbolic_links_and_leave_no_other_file() {
     let count = |dir: &str| std::fs::read_dir(scratch.path().join(dir)).unwrap().count();
     assert_eq!((count("."), count("real")), (4, 2));
 }
+
+#[test]
+fn info_names_the_files_of_the_process_and_the_memory_of_the_machine() {
+    let (scratch, cpus) = (Scratch::new("info-files"), super::cpus(1).expect("a CPU"));
+    scratch.write("two\nlines.toml", "groups = 1");
+    let flags = ["--cores", &cpus, "--memory", "128MiB", "--port", "0", "--config", "two\nlines.toml"];
+    let server = Server::spawn(pinion(&scratch).current_dir(scratch.path()).args(flags));
+    let info = server.connect().ask(&["INFO"]);
+    let field = |name: &str| {
+        let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        value.unwrap_or_else(|| panic!("{name} is missing in {info}"))
+    };
+    assert!(field("config_file").starts_with('/') && field("config_file").ends_with("/two lines.toml"));
+    assert!(field("executable").starts_with('/') && field("executable").ends_with("/pinion"));
+    assert!(["no", "systemd"].contains(&field("process_supervised")));
+    let kibibytes = field("total_system_memory").parse::<u64>().expect("a number") >> 10;
+    assert!(std::fs::read_to_string("/proc/meminfo").expect("Linux").contains(&format!(" {kibibytes} kB")));
+}

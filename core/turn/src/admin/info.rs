@@ -6,12 +6,14 @@
 //! log included, where Redis counts its one thread's time of execution.
 
 use std::fmt::Write as _;
+use std::path::Path;
 
 use pinion_cluster::cluster::Upstream;
 use pinion_command::command::{MODULES, REDIS_VERSION};
 use pinion_host::host::Now;
 use pinion_host::observe::metrics::Counters;
 use pinion_host::observe::tally::Tally;
+use pinion_host::observe::vitals::Facts;
 use pinion_shard::members::Level;
 use pinion_wal::crypto::{KeyId, Keys};
 
@@ -45,7 +47,7 @@ const UNUSED: [(&str, &str, &str); 5] = [
         "current_cow_peak current_cow_size current_cow_size_age current_fork_perc current_save_keys_processed \
          current_save_keys_total rdb_saves rdb_last_cow_size rdb_last_load_keys_expired rdb_last_load_keys_loaded \
          aof_rewrite_scheduled aof_rewrites aof_rewrites_consecutive_failures aof_last_cow_size \
-         aof_pending_rewrite aof_delayed_fsync module_fork_in_progress module_fork_last_cow_size",
+         rdb_saves_consecutive_failures aof_pending_rewrite aof_delayed_fsync module_fork_in_progress module_fork_last_cow_size",
     ),
     (
         "persistence",
@@ -145,9 +147,9 @@ pub(super) fn render_under(
 }
 
 fn fields(section: &str, seen: &Seen<'_>, settings: &Settings, now: Now) -> Vec<(&'static str, String)> {
-    let counters = seen.counters;
+    let (counters, facts) = (seen.counters, settings.vitals.facts());
     match section {
-        "server" => server(counters, settings, now),
+        "server" => [server(counters, settings, now), facts.map(process).unwrap_or_default()].concat(),
         "clients" => vec![
             ("connected_clients", counters.connections.to_string()),
             ("cluster_connections", "0".to_owned()),
@@ -158,7 +160,9 @@ fn fields(section: &str, seen: &Seen<'_>, settings: &Settings, now: Now) -> Vec<
             ("client_input_held_bytes", counters.input_held_bytes.to_string()),
             ("client_output_held_bytes", counters.unsent_bytes.to_string()),
         ],
-        "memory" => Memory::of(counters, settings).fields(),
+        "memory" => {
+            [Memory::of(counters, settings).fields(), facts.map(machine).unwrap_or_default()].concat()
+        }
         "persistence" => [persistence(counters, now), encryption(&settings.keys), objects(settings)].concat(),
         "stats" => stats(seen),
         "replication" => replication(settings),
@@ -210,6 +214,20 @@ fn server(counters: &Counters, settings: &Settings, now: Now) -> Vec<(&'static s
         ("groups_halted", counters.groups_halted.to_string()),
         ("tables_damaged", counters.tables_damaged.to_string()),
     ]
+}
+
+fn process(facts: &Facts) -> Vec<(&'static str, String)> {
+    let one_line = |path: &Path| path.to_string_lossy().replace(char::is_control, " ");
+    vec![
+        ("process_supervised", if facts.is_supervised { "systemd" } else { "no" }.to_owned()),
+        ("executable", one_line(&facts.executable)),
+        ("config_file", one_line(&facts.config_file)),
+    ]
+}
+
+fn machine(facts: &Facts) -> Vec<(&'static str, String)> {
+    let bytes = facts.machine_bytes;
+    vec![("total_system_memory", bytes.to_string()), ("total_system_memory_human", human(bytes))]
 }
 
 fn cpu(counters: &Counters, settings: &Settings) -> Vec<(&'static str, String)> {
