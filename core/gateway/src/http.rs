@@ -155,10 +155,18 @@ impl<S: Service> Front<S> {
         request: hyper::Request<Incoming>,
         is_secure: bool,
     ) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
-        let (begun, (head, body), mut held) = (Instant::now(), request.into_parts(), self.memory.charge(0));
-        let response = match self.admit(&head, body, &mut held).await {
+        let (begun, (head, mut body), mut held) =
+            (Instant::now(), request.into_parts(), self.memory.charge(0));
+        let response = match self.admit(&head, &mut body, &mut held).await {
             Ok((caller, body)) => self.service.handle(Request { head, body, caller, is_secure }).await,
-            Err(refusal) => self.service.refuse(&head, &refusal),
+            Err(refusal) => {
+                let mut response = self.service.refuse(&head, &refusal);
+                // hyper may close a connection with unread input, so the client must send no further request.
+                if !body.is_end_stream() {
+                    response.http.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                response
+            }
         };
         (self.observer)(response.operation, response.http.status().as_u16(), begun.elapsed());
         // The request may have written, so its response cannot be refused.
@@ -169,7 +177,7 @@ impl<S: Service> Front<S> {
     async fn admit(
         &self,
         head: &Parts,
-        body: Incoming,
+        body: &mut Incoming,
         held: &mut Reservation,
     ) -> Result<(crate::access::Caller, Bytes), Refusal> {
         // A web page can make a browser post a form to a loopback port, but cannot add this header.
@@ -194,7 +202,7 @@ impl<S: Service> Front<S> {
         Ok((caller, body))
     }
 
-    async fn read(&self, mut body: Incoming, held: &mut Reservation) -> Result<Bytes, Refusal> {
+    async fn read(&self, body: &mut Incoming, held: &mut Reservation) -> Result<Bytes, Refusal> {
         let mut bytes = Vec::new();
         while bytes.len() as u64 + body.size_hint().lower() <= S::BODY_BYTES_MAX as u64 {
             let Some(frame) = body.frame().await else { return Ok(bytes.into()) };

@@ -29,6 +29,8 @@ use crate::store;
 pub const MESSAGE_BYTES_MAX: usize = kv::VALUE_BYTES_MAX + (64 << 10);
 /// A message up to this size needs no reservation. So the response to a write is never refused.
 pub const SMALL_BYTES_MAX: usize = 1 << 10;
+/// A call counts as a new request until it has received more than this. New requests are refused first, so the others can finish.
+const NEW_CALL_BYTES_MAX: usize = 16 << 10;
 /// The time for a client to send a request, and to take a large response.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// An evicted connection stays open for at least this long after its last call, so that the response can leave.
@@ -183,13 +185,13 @@ pub struct Messages {
     bytes_max: usize,
     /// The memory of the last request.
     reserved: Option<Reservation>,
-    /// Whether a message has arrived. The call then counts as running.
-    has_begun: bool,
+    /// The size of its messages so far.
+    received_bytes: usize,
 }
 
 impl Messages {
     pub fn new(connection: Rc<Connection>, body: Incoming, fields: &'static [u32], bytes_max: usize) -> Self {
-        Self { connection, body, unread: Bytes::new(), fields, bytes_max, reserved: None, has_begun: false }
+        Self { connection, body, unread: Bytes::new(), fields, bytes_max, reserved: None, received_bytes: 0 }
     }
 
     /// Waits for unread bytes or the end of the stream.
@@ -234,10 +236,11 @@ impl Messages {
         }
         if len > SMALL_BYTES_MAX {
             let reserved = self.reserved.insert(self.connection.memory.charge(0));
-            if self.has_begun { reserved.grow(len) } else { reserved.admit(len) }.map_err(kv::Error::from)?;
+            let is_new = self.received_bytes <= NEW_CALL_BYTES_MAX;
+            if is_new { reserved.admit(len) } else { reserved.grow(len) }.map_err(kv::Error::from)?;
         }
         let bytes = self.take(len).await?;
-        self.has_begun = true;
+        self.received_bytes += len;
         // A request takes four times its size while it runs, so not all admitted ones can run together.
         self.reserved.as_ref().map_or(Ok(()), Reservation::check_room).map_err(kv::Error::from)?;
         Ok(Some(bytes))

@@ -165,6 +165,19 @@ fn a_client_that_sends_its_whole_body_first_gets_the_refusal() {
     }
 }
 
+#[test]
+fn a_refusal_says_that_the_connection_ends_if_it_leaves_the_body_unread() {
+    let scratch = Scratch::new("unread-body");
+    let (_server, address) = start(&scratch, "dynamodb");
+    for (bytes, status, ends) in [(32 << 20, 413, true), (100, 400, false)] {
+        let (found, stream) =
+            stall(address, &operation("PutItem", &"x".repeat(bytes)).replace("close", "keep-alive"));
+        let mut headers =
+            stream.lines().map(|line| line.expect("it answers")).take_while(|line| !line.is_empty());
+        assert_eq!((found, headers.any(|line| line == "connection: close")), (status, ends));
+    }
+}
+
 /// O1
 #[test]
 fn stalled_downloads_do_not_keep_out_other_transfers() {

@@ -410,18 +410,22 @@ fn a_large_message_is_refused_if_the_memory_has_filled_while_it_arrived() {
 }
 
 #[test]
-fn a_running_transaction_can_use_the_memory_that_new_requests_cannot() {
+fn only_a_transaction_that_already_holds_data_can_use_the_second_half_of_the_memory() {
     run(async {
         let client = Client::new().await;
-        let pair = [&b"\x0a\x01k\x12\x80\x40"[..], &[0; 8 << 10]].concat();
-        let _others = client.grpc.memory.charge(BODIES_BYTES_MAX / 2);
-        let write = [&b"\x22\x86\x40"[..], &pair].concat();
-        for (path, bytes, code) in [
-            (PUT, framed(&[&pair]), Code::Unavailable),
-            (TRANSACT, framed(&[BEGIN, &write, COMMIT]), Code::Ok),
-        ] {
-            let frames = stream::iter([Ok(Frame::data(bytes.into()))]).boxed_local();
-            assert_eq!(finish(client.send_frames(path, frames).await).await.0, code, "{path}");
+        let write = [&b"\x22\x87\x80\x02\x0a\x01k\x12\x80\x80\x02"[..], &[0; 32 << 10]].concat();
+        for (first, code) in [(WRITE, Code::Unavailable), (&write, Code::Ok)] {
+            let (others, pool) = (Rc::new(Cell::new(None)), client.grpc.memory.clone());
+            let (held, rest) = (others.clone(), framed(&[&write, COMMIT]));
+            let later = stream::once(async move {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                held.set(Some(pool.charge(BODIES_BYTES_MAX / 2)));
+                rest
+            });
+            let parts = stream::iter([framed(&[BEGIN, first])]).chain(later);
+            let frames = parts.map(|part| Ok(Frame::data(part.into()))).boxed_local();
+            assert_eq!(finish(client.send_frames(TRANSACT, frames).await).await.0, code);
+            others.take();
         }
     });
 }
