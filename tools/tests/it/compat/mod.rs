@@ -6,11 +6,9 @@
 //! | `recorded` | so do the data directories and backups of later releases | `stores/` |
 //! | `upgrade` | a cluster upgrades one node at a time | none |
 //! | `surface` | commands, flags, settings, routes, metrics and output fields remain | `surface/` |
-//! | `rust_paths` | public Rust items remain | `rust-paths*.txt` |
 
 mod nodes;
 mod recorded;
-mod rust_paths;
 mod stores;
 mod surface;
 mod transcript;
