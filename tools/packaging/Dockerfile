@@ -1,6 +1,6 @@
 # The server and pinionctl. Build it from the root of the repository:
 #
-#   docker build -f tools/packaging/Dockerfile -t pinion:0.3.0 .
+#   docker build -f tools/packaging/Dockerfile -t pinion:0.4.0 .
 #
 # docs/operating/containers.md explains how to run it.
 FROM rust:1.95-trixie AS build

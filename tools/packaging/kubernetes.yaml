@@ -88,7 +88,7 @@ spec:
                   app.kubernetes.io/name: pinion
       containers:
         - name: pinion
-          image: pinion:0.3.0
+          image: pinion:0.4.0
           env:
             - name: POD_NAME
               valueFrom:

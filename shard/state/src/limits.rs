@@ -253,7 +253,7 @@ pub(crate) struct ExecLimits {
 
 /// The newest behaviour version. This version executes every one from 1 on. The feature level in
 /// force decides which one it writes.
-pub(crate) const EXEC_LEVEL: u16 = 2;
+pub(crate) const EXEC_LEVEL: u16 = 3;
 
 impl ExecLimits {
     /// The limits of an exec level that a batch header has accepted.
@@ -279,20 +279,19 @@ impl ExecLimits {
             assumes_full_blocks: false,
             follows_current_redis: false,
         };
-        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] = [
-            FIRST,
-            ExecLimits {
-                member_bytes_max: VALUE_BYTES_MAX,
-                sees_transient_keys: true,
-                string_bytes_max: 512 << 20,
-                undivided_bytes_max: 2048,
-                buffer_elements: 12,
-                leaf_members: 32,
-                assumes_full_blocks: true,
-                follows_current_redis: true,
-                ..FIRST
-            },
-        ];
+        const SECOND: ExecLimits = ExecLimits {
+            member_bytes_max: VALUE_BYTES_MAX,
+            sees_transient_keys: true,
+            string_bytes_max: 512 << 20,
+            undivided_bytes_max: 2048,
+            buffer_elements: 12,
+            leaf_members: 32,
+            assumes_full_blocks: true,
+            follows_current_redis: true,
+            ..FIRST
+        };
+        const THIRD: ExecLimits = SECOND;
+        const LEVELS: [ExecLimits; EXEC_LEVEL as usize] = [FIRST, SECOND, THIRD];
         const _: () = assert!(LEVELS[LEVELS.len() - 1].reply_value_bytes_max == READ_BYTES_MAX);
         LEVELS[usize::from(level) - 1]
     }

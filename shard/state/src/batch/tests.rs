@@ -224,7 +224,7 @@ fn the_exec_level_follows_the_feature_level_of_the_group() {
     let exec_level = |batch: &BatchBuf| Header::decode(batch.as_bytes()).map(|header| header.exec_level);
     let mut batch = sample_batch();
     assert_eq!(exec_level(&batch), Ok(1));
-    for (level, expected) in [(Level(0), 1), (Level::OPERATIONS, 1), (Level::LONG_MEMBERS, 2)] {
+    for (level, expected) in [(Level(0), 1), (Level(1), 1), (Level(2), 2), (Level(3), 3)] {
         batch.stamp_at(level, &stamp());
         assert_eq!(exec_level(&batch), Ok(expected));
     }

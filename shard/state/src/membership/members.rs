@@ -29,12 +29,18 @@ impl Level {
     /// Nodes ask each other for their heat maps.
     #[doc(hidden)]
     pub const LOAD_QUERIES: Self = Self(2);
+    /// Adds the formats and peer messages of release 0.4, and exec level 3.
+    pub const RELEASE_0_4: Self = Self(3);
     /// The highest that this program has.
-    pub const OWN: Self = Self::LONG_MEMBERS;
+    pub const OWN: Self = Self::RELEASE_0_4;
 
     /// The exec level at which commands run while this feature level is in force.
     pub(crate) const fn exec_level(self) -> u16 {
-        if self.0 >= Self::LONG_MEMBERS.0 { 2 } else { 1 }
+        match self.0 {
+            0 | 1 => 1,
+            2 => 2,
+            _ => 3,
+        }
     }
 }
 
