@@ -159,7 +159,7 @@ pub fn run(options: &Options) -> Result<String, LoadError> {
         pipeline: PIPELINE,
         ..flags(Operation::Set, options.keys)
     };
-    clean(&load::Options { pipeline: PIPELINE, ..flags(Operation::Fill, options.keys) })?;
+    clean(&load::Options { pipeline: PIPELINE, is_unordered: true, ..flags(Operation::Fill, options.keys) })?;
     let requests = Some(WARM_TIMES * HOT_ROWS);
     clean(&load::Options { requests, pipeline: PIPELINE, ..flags(Operation::Get, HOT_ROWS) })?;
     let open = |operation, rate| load::Options {

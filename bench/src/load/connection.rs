@@ -14,6 +14,7 @@ use rustls::StreamOwned;
 use super::LoadError;
 use super::cluster::Scans;
 use super::mix::{Choice, Mix};
+use super::options::RELAX_ORDER;
 use super::options::Target;
 use super::reply::{Reply, next_reply};
 use super::secure::Secure;
@@ -345,7 +346,7 @@ pub fn greet(socket: &mut (impl Read + Write), greeting: &[Vec<u8>]) -> Result<(
             input.push(byte[0]);
             match next_reply(&input) {
                 Ok(None) => {}
-                Ok(Some((Reply::Error(text), _))) => {
+                Ok(Some((Reply::Error(text), _))) if request != RELAX_ORDER => {
                     let text = String::from_utf8_lossy(text);
                     return Err(LoadError::Options(format!(
                         "the server refused the login: {text}; check --user, --password and --resp"

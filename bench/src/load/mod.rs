@@ -119,7 +119,7 @@ pub(crate) fn preload(options: &Options) -> Result<(), LoadError> {
     let mut fill = options.clone();
     (fill.operation, fill.mix, fill.preset, fill.rate) = (Operation::Fill, None, None, None);
     (fill.pipeline, fill.warm_up_seconds, fill.requests) = (PRELOAD_PIPELINE, 0.0, None);
-    fill.progress = Progress::Never;
+    (fill.progress, fill.is_unordered) = (Progress::Never, true);
     fill.command.clear();
     (fill.near, fill.connections) = (false, fill.connections.max(fill.threads()));
     let report = run_threads(&fill)?;

@@ -50,6 +50,9 @@ pub enum Preset {
 /// Where a Redis server is if nobody says otherwise.
 pub const ADDRESS: &str = "127.0.0.1:6379";
 
+/// Lets Pinion overlap the commands of a pipeline. Other servers refuse it, and the load goes on.
+pub(super) const RELAX_ORDER: &[u8] = b"*3\r\n$6\r\nPINION\r\n$5\r\nORDER\r\n$7\r\nRELAXED\r\n";
+
 /// The load, as flags.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
@@ -163,6 +166,9 @@ pub struct Options {
     /// Whether the slowest operations are kept. It needs plain TCP connections
     #[arg(skip)]
     pub is_timed: bool,
+    /// Whether the server may reorder a pipeline across keys. Only loads that are not measured set it
+    #[arg(skip)]
+    pub is_unordered: bool,
 }
 
 impl Default for Options {
@@ -231,6 +237,9 @@ impl Options {
         }
         if self.resp == 3 {
             greeting.push(request(&["HELLO", "3"]));
+        }
+        if self.is_unordered {
+            greeting.push(RELAX_ORDER.to_vec());
         }
         greeting
     }

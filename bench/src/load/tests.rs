@@ -189,6 +189,20 @@ fn a_server_that_refuses_is_an_error() {
 }
 
 #[test]
+fn only_the_preload_relaxes_the_order_and_a_refusal_is_ignored() {
+    for reply in ["+OK", "-ERR unknown command 'PINION'"] {
+        let mut names = Vec::new();
+        let act = |_, request: &Request| {
+            names.push(String::from_utf8_lossy(&request[0]).into_owned());
+            if request[0] == b"PINION" { Act::line(reply) } else { sound(request) }
+        };
+        load("--preload --keys 10 --operation get --requests 5", act).expect("it runs");
+        names.dedup();
+        assert_eq!(names, ["PINION", "SET", "GET"]);
+    }
+}
+
+#[test]
 fn outputs_parse_back() {
     let dir = std::env::temp_dir().join(format!("pinion-bench-outputs-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("the temporary directory is writable");

@@ -71,7 +71,7 @@ fn measure(
         let report = load::run(flags).map_err(|error| error.to_string())?;
         report.complaint().map_or(Ok(report), Err)
     };
-    let fill = flags(&format!("SET __key__ {}", value()));
+    let fill = load::Options { is_unordered: true, ..flags(&format!("SET __key__ {}", value())) };
     run(&load::Options { distribution: Some(Distribution::Sequential), requests: Some(fill.keys), ..fill })?;
     let mut results = Vec::new();
     for (_, command) in workloads {

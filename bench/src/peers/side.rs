@@ -94,10 +94,11 @@ impl Side {
         report.complaint().map_or(Ok(report), Err)
     }
 
-    /// Runs a load once for every key, in order.
+    /// Runs a load once for every key. It prepares a measurement, so the server may reorder it.
     pub fn load_every_key(&self, flags: load::Options) -> Result<(), String> {
         let distribution = Some(Distribution::Sequential);
-        self.load(load::Options { distribution, requests: Some(self.keys), ..flags }).map(drop)
+        self.load(load::Options { distribution, requests: Some(self.keys), is_unordered: true, ..flags })
+            .map(drop)
     }
 
     /// Waits until the flushes and compactions have ended.
@@ -129,7 +130,8 @@ impl Side {
         if row.pops {
             // The same seed chooses the same collections, so each returns to its size and none runs empty.
             flags.requests = Some((flags.seconds * POPS_PER_SECOND).ceil() as u64);
-            self.load(load::Options { command: row.fill.iter().cloned().collect(), ..flags.clone() })?;
+            let command = row.fill.iter().cloned().collect();
+            self.load(load::Options { command, is_unordered: true, ..flags.clone() })?;
         } else {
             let seconds = (flags.seconds * WARM_UP_SHARE).min(WARM_UP_SECONDS_MAX);
             self.load_beside(row.background, load::Options { seconds, seed: !flags.seed, ..flags.clone() })?;

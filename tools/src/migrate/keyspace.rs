@@ -15,6 +15,9 @@ const PAGE_KEYS: &[u8] = b"256";
 const PAGE_ELEMENTS: u64 = 1024;
 
 /// Connects to a server that holds a whole keyspace.
+///
+/// Pinion may run consecutive commands with one name in any order across keys. Use [`transact`] where
+/// that order matters.
 pub fn connect(endpoint: &Endpoint) -> Result<Connection, String> {
     let mut server = endpoint.connect()?;
     if server.info("cluster", "cluster_enabled")?.as_deref() == Some("1") {
@@ -23,6 +26,8 @@ pub fn connect(endpoint: &Endpoint) -> Result<Connection, String> {
             endpoint.address
         ));
     }
+    // A server that refuses this keeps the order, which only costs time.
+    server.call(&["PINION", "ORDER", "RELAXED"])?;
     Ok(server)
 }
 
@@ -123,16 +128,18 @@ pub fn fetch(
         }
         let mut again = Vec::new();
         let (expiry, base_ms) = expiry_command(server, &run[0].name)?;
-        for key in run {
-            server.push(&[b"DUMP".as_slice(), &key.name]);
-            server.push(&[expiry, &key.name]);
+        // Pinion overlaps only commands with one name. The times come first, because they are small.
+        for name in [expiry, b"DUMP"] {
+            run.iter().for_each(|key| server.push(&[name, &key.name]));
         }
-        for index in indices {
-            let (dump, time) = (server.reply()?, server.reply()?);
+        let times = run.iter().map(|_| server.reply().map(|time| (time, base_ms())));
+        let times = times.collect::<Result<Vec<_>, _>>()?;
+        for (index, (time, base_ms)) in indices.zip(times) {
+            let dump = server.reply()?;
             if is_temporary(&dump) || is_temporary(&time) || error_code(&dump) == "TOOLONG" {
                 again.push(index);
             } else {
-                receive(index, combine(dump, time, base_ms()))?;
+                receive(index, combine(dump, time, base_ms))?;
             }
         }
         for index in again {

@@ -40,6 +40,8 @@ pub fn store(server: &mut Connection, values: &[Entry<'_>]) -> Result<Vec<(usize
             }
         }
         start += run.len();
+        // Pinion overlaps only consecutive commands with one name.
+        waiting.sort_by_key(|&index| values[index].1.is_some());
         for attempt in 0.. {
             for &index in &waiting {
                 match &values[index] {

@@ -85,14 +85,19 @@ impl Load {
     }
 
     fn run_client(&self, site: &Site, number: usize, node: usize, pause: Duration) -> io::Result<()> {
-        let client = site.connect(0, REQUEST_PATIENCE)?;
+        // Each check concerns one key, so the order across keys does not matter.
+        let connect = |node| {
+            let mut client = site.connect(node, REQUEST_PATIENCE)?;
+            client.call(&[b"PINION", b"ORDER", b"RELAXED"]).map(|_| client)
+        };
+        let client = connect(0)?;
         let mut owner = Owner { load: self, number, client, versions: vec![0; KEYS], expected: Vec::new() };
         let (mut rng, mut moves_to, mut has_deleted) =
             (fastrand::Rng::with_seed(number as u64), Some(node), false);
         owner.for_all_keys(pause, |owner, key| owner.write(key, rng.u64(1..)))?;
         self.filled.fetch_add(1, Relaxed);
         while !self.is_over.load(Relaxed) {
-            if let Some(client) = moves_to.and_then(|node| site.connect(node, REQUEST_PATIENCE).ok()) {
+            if let Some(client) = moves_to.and_then(|node| connect(node).ok()) {
                 (owner.client, moves_to) = (client, None);
             }
             if self.is_deleting.load(Relaxed) && !std::mem::replace(&mut has_deleted, true) {
