@@ -97,7 +97,7 @@ enum Command {
     Backup(backup::Job),
     /// Load an RDB file, or copy a running Redis and follow its writes
     Import(import::Options),
-    /// Write all keys to an RDB file that Redis loads. The file is not a snapshot of one moment
+    /// Write a consistent snapshot of all keys to an RDB file that Redis loads
     Export(export::Options),
     /// Compare Redis and Pinion key by key. Fails if they differ
     Compare(compare::Options),

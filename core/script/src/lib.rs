@@ -36,6 +36,7 @@ use pinion_command::acl::{Denied, Identity, Users};
 use pinion_command::command::Databases;
 use pinion_command::protocol::resp::Protocol;
 use pinion_host::ConnId;
+pub use registry::{LIBRARIES, library_texts};
 
 /// What the scripts of one core share.
 pub struct Scripts {

@@ -44,7 +44,8 @@ const FLUSH_STEP: usize = 256;
 const KEYSPACE: Keyspace = Keyspace::of_database(SYSTEM_DATABASE);
 const EPOCH: &[u8] = b"{scripts}epoch";
 const QUEUE: &[u8] = b"{scripts}queue";
-const LIBRARIES: &[u8] = b"{scripts}libraries";
+/// The key in the system database that holds all function libraries.
+pub const LIBRARIES: &[u8] = b"{scripts}libraries";
 
 const CORRUPT: Abort = Abort::Refused(ReplyError::Corrupt);
 
@@ -147,6 +148,12 @@ pub async fn flush_scripts(session: &mut Session) -> Result<(), Abort> {
 
 pub async fn read_libraries(session: &mut Session) -> Result<Libraries, Abort> {
     Libraries::decode(&get(session, LIBRARIES).await?.unwrap_or_default()).ok_or(CORRUPT)
+}
+
+/// The source code of the libraries in the value of [`LIBRARIES`], or `None` if that is malformed.
+pub fn library_texts(stored: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let sources = super::libraries::sources_of_payload(&Libraries::decode(stored)?.dump()).ok()?;
+    Some(sources.into_iter().map(|source| source.text.to_vec()).collect())
 }
 
 /// `encoded` is the stored form of all libraries.

@@ -1,4 +1,4 @@
-//! Consistent snapshots of all groups, which backups read.
+//! Consistent snapshots of all groups, which backups and exports read.
 //!
 //! 1. A session locks all groups and takes a [`Cut`]: a timestamp that no transaction straddles.
 //! 2. Each group logs a *pin* of that timestamp. Its replicas then keep the versions that the
@@ -16,11 +16,13 @@
 //! during the backup, and not one for each row.
 
 mod serve;
+mod value;
 
 use std::collections::BTreeSet;
 
 use pinion_wal::collect::CollectTree as _;
 pub(crate) use serve::serve;
+pub use value::LiveKey;
 
 use crate::encoding::key::Keyspace;
 use crate::operation::transaction::{ListPins, Pin, ReadPage};

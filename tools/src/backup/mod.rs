@@ -10,7 +10,7 @@
 //! | `layer` | sorted rows in chunks |
 //! | `repository` | restore points and their chains |
 //! | `nodes` | a connection to any node of one cluster |
-//! | `source` | the cluster that is backed up |
+//! | `source` | the cluster that is backed up or exported |
 //! | `create`, `restore`, `maintain` | the subcommands |
 #![expect(clippy::disallowed_methods, reason = "these tools have clocks, threads and files of their own")]
 
@@ -18,11 +18,11 @@ mod create;
 mod envelope;
 mod layer;
 mod maintain;
-mod nodes;
+pub(crate) mod nodes;
 mod objects;
 mod repository;
 mod restore;
-mod source;
+pub(crate) mod source;
 mod store;
 
 use std::path::PathBuf;

@@ -9,7 +9,7 @@ use crate::login::Login;
 use crate::migrate::connection::{Connection, Endpoint, back_off, error_code, is_temporary};
 use crate::migrate::{NewServer, progress};
 
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     /// Release 0.2 reports no id.
     pub cluster: Option<u128>,
     login: Login,
@@ -57,7 +57,7 @@ impl Nodes {
         let reply = self.call(&[b"PINION", b"GROUPS", b"0"], timeout)?;
         if error_code(&reply) == "NOPERM" {
             self.may_discover = false;
-            progress("the user lacks +pinion|groups, so this backup cannot fail over to another node");
+            progress("the user lacks +pinion|groups, so this command cannot fail over to another node");
         }
         let Some((status, _)) = read_page(&reply) else { return Ok(()) };
         // Without an id, nothing shows that another address still belongs to this cluster.
@@ -96,7 +96,7 @@ impl Nodes {
         let cluster = cluster_of(&mut connection)?;
         if self.cluster.is_some() && cluster != self.cluster {
             return Err(format!(
-                "the server at {} is not known to belong to the cluster of this backup. Check its data directory and its version",
+                "the server at {} is not known to belong to the cluster that is being read. Check its data directory and its version",
                 self.address()
             ));
         }

@@ -1,4 +1,4 @@
-//! The cluster that is backed up: its snapshots, and the rows in them.
+//! The cluster that is backed up or exported: its snapshots, and the rows in them.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -26,7 +26,7 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const PIN_ATTEMPTS: u32 = 5;
 
 /// Why rows could not be read or stored.
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The server cannot serve this snapshot, or these changes. It can serve all rows of a new one.
     Snapshot(String),
     /// The earlier backups are damaged, or their key is gone. A full backup needs none of them.
@@ -49,18 +49,18 @@ impl From<Failure> for String {
     }
 }
 
-pub(super) struct Source {
+pub(crate) struct Source {
     pub nodes: Nodes,
     skips_lost_objects: bool,
 }
 
 /// A pinned snapshot. A thread renews the pin, and removes it when this is dropped.
-pub(super) struct Snapshot {
+pub(crate) struct Snapshot {
     pub cut: Cut,
     /// No row needs a higher feature level.
     pub level: Level,
     /// Where the rows of each keyspace begin.
-    cursors: Vec<Vec<u8>>,
+    pub cursors: Vec<Vec<u8>>,
     renewer: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -74,7 +74,7 @@ impl Drop for Snapshot {
 }
 
 /// The value of a row.
-pub(super) enum Content<'a> {
+pub(crate) enum Content<'a> {
     /// `None` if it is deleted.
     Row(Option<&'a [u8]>),
     /// A chunk of an [object file](super::objects). It never changes, and is read only on demand.
@@ -197,6 +197,21 @@ impl Source {
         (stop, thread)
     }
 
+    /// The encoded [`Page`] that begins at the row key `from`.
+    pub fn page(
+        &mut self,
+        snapshot: &Snapshot,
+        since: Option<&Snapshot>,
+        from: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
+        let (at, since) = (text(snapshot.cut.at.0), since.map(|since| text(since.cut.at.0)));
+        let command = [&b"PINION"[..], b"SNAPSHOT", b"READ", &at, from].into_iter().chain(since.as_deref());
+        match self.call(&Vec::from_iter(command), RECONNECT_TIMEOUT)? {
+            Value::Bulk(Some(page)) => Ok(page),
+            _ => Err(self.unexpected().into()),
+        }
+    }
+
     /// Passes all rows of a snapshot to `each`, in order, or only those that have changed `since` another.
     pub fn read(
         &mut self,
@@ -204,15 +219,10 @@ impl Source {
         since: Option<&Snapshot>,
         mut each: impl FnMut(&[u8], Content<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (at, since) = (text(snapshot.cut.at.0), since.map(|since| text(since.cut.at.0)));
         for first in &snapshot.cursors {
             let mut cursor = Some(first.clone());
             while let Some(from) = cursor {
-                let command =
-                    [&b"PINION"[..], b"SNAPSHOT", b"READ", &at, &from].into_iter().chain(since.as_deref());
-                let Value::Bulk(Some(page)) = self.call(&Vec::from_iter(command), RECONNECT_TIMEOUT)? else {
-                    return Err(self.unexpected().into());
-                };
+                let page = self.page(snapshot, since, &from)?;
                 let page = Page::decode(&page).map_err(|_| self.unexpected())?;
                 for (row, value) in page.rows.iter() {
                     each(row, Content::Row(value))?;
@@ -228,7 +238,7 @@ impl Source {
         Ok(())
     }
 
-    fn unexpected(&self) -> String {
+    pub fn unexpected(&self) -> String {
         format!(
             "{} sent an unexpected reply: use the pinionctl of the server's version",
             self.nodes.address()

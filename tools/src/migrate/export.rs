@@ -1,6 +1,6 @@
 //! `pinionctl export`: writes the keys of a running server to an RDB file.
 //!
-//! Keys are read one after another, so the file is not a snapshot of one moment.
+//! It reads one pinned [snapshot](super::snapshot), so the file has each transaction whole or not at all.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -11,10 +11,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use pinion_shard::rdb::{self, crc64, module};
 
-use super::connection::Connection;
-use super::keyspace::{self, Scan};
 use super::rdb_file::{HEADER_BYTES, opcode};
-use super::{EverySecond, NewServer, Problems, progress};
+use super::{EverySecond, NewServer, Problems, progress, snapshot};
+use crate::backup::nodes::Nodes;
+use crate::backup::source::{Failure, Source};
+
+/// SWAPDB ends a snapshot, and so does a long outage. The export then begins again.
+const ATTEMPTS: u32 = 3;
 
 const DISPUTED: &str = "a string of this stream has 16,378 or 2,097,146 bytes, and no file with it suits all \
                         versions of Redis. For Redis 7.0, pass --for-redis-7-0. Otherwise copy with the proxy, or \
@@ -48,16 +51,15 @@ pub fn run(Options { file: path, overwrite, for_redis_7_0, server }: &Options) -
         }
         _ => {}
     }
-    let mut server = keyspace::connect(&server.endpoint()?)?;
-    // Redis's SCAN can repeat keys, and Redis does not load a file with a repeated key.
+    let mut server = Source::new(Nodes::connect(server)?, false);
     if server.info("server", "pinion_version")?.is_none() {
-        return Err(format!("{} is not Pinion. Use `redis-cli --rdb` for Redis", server.address));
+        return Err(format!("{} is not Pinion. Use `redis-cli --rdb` for Redis", server.nodes.address()));
     }
     let failed = |error: io::Error| format!("cannot write {name}: {error}");
     let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&partial);
     let file = file.map_err(failed)?;
-    let written = write_records(&mut server, &file, *for_redis_7_0, &failed).and_then(
+    let written = write_with_retries(&mut server, &file, *for_redis_7_0, &failed).and_then(
         |Written { keys, version, needs }| {
             seal(&file, version).and_then(|()| publish(&partial, path)).map_err(failed)?;
             let readers = match version {
@@ -82,63 +84,64 @@ struct Written {
     needs: BTreeSet<&'static str>,
 }
 
-/// Writes all but the header and the checksum.
-fn write_records(
-    server: &mut Connection,
-    file: &File,
+fn write_with_retries(
+    server: &mut Source,
+    mut file: &File,
     for_redis_7_0: bool,
     failed: &dyn Fn(io::Error) -> String,
 ) -> Result<Written, String> {
+    for _ in 1..ATTEMPTS {
+        match write_records(server, file, for_redis_7_0, failed) {
+            Err(Failure::Snapshot(why)) => progress(format!("{why}. The export begins again")),
+            result => return Ok(result?),
+        }
+        file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
+    }
+    Ok(write_records(server, file, for_redis_7_0, failed)?)
+}
+
+/// Takes a snapshot, and writes all but the header and the checksum.
+fn write_records(
+    server: &mut Source,
+    file: &File,
+    for_redis_7_0: bool,
+    failed: &dyn Fn(io::Error) -> String,
+) -> Result<Written, Failure> {
+    let pinned = server.snapshot()?;
     let (mut out, mut head) = (BufWriter::with_capacity(1 << 20, file), vec![0; HEADER_BYTES]);
-    for source in keyspace::libraries(server)? {
+    for source in snapshot::libraries(server, &pinned)? {
         head.push(opcode::LIBRARY);
         rdb::put_string(&source, usize::MAX, &mut head);
     }
-    let (mut count, mut version, mut needs) = (0, rdb::VERSION, BTreeSet::new());
+    let (mut count, mut version, mut needs, mut db) = (0, rdb::VERSION, BTreeSet::new(), None);
     let (mut unreadable, mut timer) = (Problems::default(), EverySecond::new());
-    for db in keyspace::databases(server)? {
-        head.push(opcode::SELECT);
-        rdb::put_length(db.into(), &mut head);
-        let (mut scan, mut previous) = (Scan::new(db), BTreeSet::new());
-        while let Some(mut keys) = scan.next_page(server)? {
-            // Pinion scans in a fixed order, so only neighboring pages could overlap.
-            let before = std::mem::replace(&mut previous, keys.iter().cloned().collect());
-            keys.retain(|key| !before.contains(key));
-            keyspace::fetch(server, &keys, |index, fetched| {
-                let fetched = fetched.map_err(|why| unreadable.add(format!("{}: {why}", keys[index])));
-                let Ok(Some(value)) = fetched else { return Ok(()) };
-                match (value.module(), value.depends_on_redis_version()) {
-                    (Some(module::Value::Json(_)), _) => {
-                        _ = needs.insert("Its JSON documents need the JSON module")
-                    }
-                    (Some(module::Value::Bloom(_)), _) => {
-                        _ = needs.insert("Only Pinion loads its Bloom filters")
-                    }
-                    (None, true) if for_redis_7_0 => _ = needs.insert("Only Redis 7.0 reads all its streams"),
-                    (None, true) => unreadable.add(format!("{}: {DISPUTED}", keys[index])),
-                    (None, false) => {}
-                }
-                if let Some(deadline_ms) = value.deadline_ms {
-                    head.push(opcode::DEADLINE_MS);
-                    head.extend_from_slice(&deadline_ms.to_le_bytes());
-                }
-                head.push(value.kind);
-                rdb::put_string(&keys[index].name, usize::MAX, &mut head);
-                (count, version) = (count + 1, version.max(value.version));
-                out.write_all(&std::mem::take(&mut head))
-                    .and_then(|()| out.write_all(&value.body))
-                    .map_err(failed)
-            })?;
-            if timer.is_due() {
-                progress(format!("exporting: {count} keys"));
-            }
+    snapshot::keys(server, &pinned, |key, value| {
+        match (value.module(), value.depends_on_redis_version()) {
+            (Some(module::Value::Json(_)), _) => _ = needs.insert("Its JSON documents need the JSON module"),
+            (Some(module::Value::Bloom(_)), _) => _ = needs.insert("Only Pinion loads its Bloom filters"),
+            (None, true) if for_redis_7_0 => _ = needs.insert("Only Redis 7.0 reads all its streams"),
+            (None, true) => unreadable.add(format!("{key}: {DISPUTED}")),
+            (None, false) => {}
         }
-    }
+        if db.replace(key.db) != Some(key.db) {
+            head.push(opcode::SELECT);
+            rdb::put_length(key.db.into(), &mut head);
+        }
+        if let Some(deadline_ms) = value.deadline_ms {
+            head.push(opcode::DEADLINE_MS);
+            head.extend_from_slice(&deadline_ms.to_le_bytes());
+        }
+        head.push(value.kind);
+        rdb::put_string(&key.name, usize::MAX, &mut head);
+        (count, version) = (count + 1, version.max(value.version));
+        if timer.is_due() {
+            progress(format!("exporting: {count} keys"));
+        }
+        out.write_all(&std::mem::take(&mut head)).and_then(|()| out.write_all(&value.body)).map_err(failed)
+    })?;
     if unreadable.count > 0 {
-        return Err(format!(
-            "some keys cannot be exported:\n{}{} in all",
-            unreadable.lines, unreadable.count
-        ));
+        let Problems { count, lines } = unreadable;
+        return Err(format!("some keys cannot be exported:\n{lines}{count} in all").into());
     }
     head.push(opcode::END);
     out.write_all(&head).and_then(|()| out.flush()).map_err(failed)?;

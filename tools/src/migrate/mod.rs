@@ -14,6 +14,7 @@ pub mod import;
 mod keyspace;
 pub mod proxy;
 mod rdb_file;
+mod snapshot;
 mod value;
 mod write;
 

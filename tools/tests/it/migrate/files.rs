@@ -261,3 +261,73 @@ fn a_string_beyond_the_largest_reply_is_exported_and_imported() {
     servers.ctl("import long.rdb --address NEW", true);
     assert_eq!(ok(&mut new, "GETRANGE long 67999999 -1"), Value::Bulk(Some(b"\0end".into())));
 }
+
+#[test]
+fn an_export_under_transactions_is_one_snapshot() {
+    const KEYS: usize = 600;
+    let Some(servers) = Servers::start("export-snapshot") else { return };
+    let mut new = connect(&servers.new);
+    let write_round = |client: &mut Client, round: u64| {
+        let pairs = Vec::from_iter((0..KEYS).map(|key| format!("key:{key} {round}")));
+        for line in [
+            "MULTI",
+            &format!("MSET {}", pairs.join(" ")),
+            &format!("DEL token:{}", round - 1),
+            &format!("SET token:{round} here"),
+            "SELECT 2",
+            &format!("RPUSH rounds {}", "x".repeat(2000)),
+            "SELECT 0",
+            "EXEC",
+        ] {
+            ok(client, line);
+        }
+    };
+    write_round(&mut new, 1);
+    std::thread::scope(|scope| {
+        let export = scope.spawn(|| servers.ctl("export busy.rdb --address NEW", true));
+        (2..).take_while(|_| !export.is_finished()).for_each(|round| write_round(&mut new, round));
+    });
+
+    let (_redis, address) = start_redis(&servers.dir, "busy.rdb", free_port().expect("a port is free"));
+    let mut copy = connect(&address);
+    let round = ok(&mut copy, "GET key:0").text().expect("the key is exported");
+    for key in 0..KEYS {
+        assert_eq!(ok(&mut copy, &format!("GET key:{key}")).text().as_ref(), Some(&round), "key:{key}");
+    }
+    let token = Value::Bulk(Some(format!("token:{round}").into()));
+    assert_eq!(ok(&mut copy, "KEYS token:*"), Value::Array(vec![token]));
+    ok(&mut copy, "SELECT 2");
+    assert_eq!(ok(&mut copy, "LLEN rounds").number(), round.parse().ok());
+    assert_eq!(ok(&mut new, "PINION SNAPSHOT LIST"), Value::Array(Vec::new()), "the pin is removed");
+}
+
+#[test]
+fn an_export_omits_the_rows_of_deleted_replaced_flushed_and_expired_keys() {
+    let Some(servers) = Servers::start("export-garbage") else { return };
+    let mut new = connect(&servers.new);
+    // The rows of such a hash span several pages of a snapshot.
+    let large = Vec::from_iter((0..300).map(|n| format!("field{n} {n:04000}"))).join(" ");
+    for line in [
+        "SELECT 4",
+        "HSET flushed LARGE",
+        "FLUSHDB",
+        "HSET deleted LARGE",
+        "HSET replaced other 1 LARGE",
+        "HSET expired LARGE",
+        "HSET kept LARGE",
+        "PINION FLUSH",
+        "DEL deleted replaced",
+        "HSET replaced LARGE",
+        "HDEL kept field7",
+        "PEXPIRE expired 1",
+        "SWAPDB 4 6",
+        "SELECT 6",
+    ] {
+        ok(&mut new, &line.replace("LARGE", &large));
+    }
+    wait_for(":0", || format!("{:?}", ok(&mut new, "EXISTS expired")));
+    assert!(servers.ctl("export garbage.rdb --address NEW", true).contains("exported 2 keys"));
+    let (_redis, address) = start_redis(&servers.dir, "garbage.rdb", free_port().expect("a port is free"));
+    ok(&mut connect(&address), "ACL SETUSER mover on >old-secret ~* +@all");
+    servers.ctl(&format!("compare --old {address} --address NEW"), true);
+}

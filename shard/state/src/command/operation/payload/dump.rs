@@ -12,7 +12,7 @@ use crate::command::read::tell_one;
 use crate::command::tx::{Done, Need, Stop, Tx};
 use crate::encoding::part::Part;
 use crate::rdb::{self, StreamNode, kind, module};
-use crate::{Key, KeyType, ObjectField, Read, ReplyError};
+use crate::{Key, KeyType, ObjectField, Read, ReplyError, Row};
 
 /// Compression has a high fixed cost, so shorter elements are left alone.
 const COMPRESS_BYTES_MIN: usize = 1024;
@@ -60,27 +60,37 @@ impl Payload {
     }
 }
 
-/// Replies to DUMP, or to DEBUG OBJECT if it `describes`.
-pub(super) async fn reply(tx: &mut Tx, key: Key<'_>, describes: bool) -> Done {
-    let found = tx.find(key, Need::String).await?;
-    let (row, mut out) = (found.live()?, Payload::default());
-    match row.map(|row| row.kind) {
-        None | Some(KeyType::String) => {
-            tx.count_lookup(row.is_some());
-            return tx.reply(row.map(|row| row.value));
+/// The type byte and the RDB form of the value of a key, whose metadata row was read with [`Need::String`].
+pub(crate) async fn serialize(tx: &mut Tx, key: Key<'_>, row: Row<'_>) -> Done<Vec<u8>> {
+    let mut out = Payload::default();
+    match row.kind {
+        KeyType::String => {
+            out.bytes.push(kind::STRING);
+            out.string(tx, row.value).await?;
         }
-        Some(KeyType::List) => list(tx, key, &mut out).await?,
-        Some(KeyType::Set) => set(tx, key, &mut out).await?,
-        Some(KeyType::SortedSet) => sorted_set(tx, key, &mut out).await?,
-        Some(KeyType::Hash) => hash(tx, key, &mut out).await?,
-        Some(KeyType::Stream) => stream(tx, key, &mut out).await?,
-        Some(KeyType::Json) => out.module(tx, module::JSON, &[row.map_or(b"", |row| row.value)])?,
-        Some(KeyType::Bloom) => {
+        KeyType::List => list(tx, key, &mut out).await?,
+        KeyType::Set => set(tx, key, &mut out).await?,
+        KeyType::SortedSet => sorted_set(tx, key, &mut out).await?,
+        KeyType::Hash => hash(tx, key, &mut out).await?,
+        KeyType::Stream => stream(tx, key, &mut out).await?,
+        KeyType::Json => out.module(tx, module::JSON, &[row.value])?,
+        KeyType::Bloom => {
             let [header, pages] = bloom::dump(tx, key).await?;
             out.module(tx, module::BLOOM, &[&header, &pages])?;
         }
     }
-    let mut bytes = out.bytes;
+    Ok(out.bytes)
+}
+
+/// Replies to DUMP, or to DEBUG OBJECT if it `describes`.
+pub(super) async fn reply(tx: &mut Tx, key: Key<'_>, describes: bool) -> Done {
+    let found = tx.find(key, Need::String).await?;
+    let row = found.live()?;
+    let Some(collection) = row.filter(|row| row.kind != KeyType::String) else {
+        tx.count_lookup(row.is_some());
+        return tx.reply(row.map(|row| row.value));
+    };
+    let mut bytes = serialize(tx, key, collection).await?;
     if describes {
         tx.reply(Part::Array(2))?;
         let encoding = Read::Object { key, field: ObjectField::Encoding };

@@ -5,6 +5,8 @@
 mod dump;
 mod restore;
 
+pub(crate) use dump::serialize;
+
 use crate::Key;
 use crate::command::tx::{Done, Tx};
 
