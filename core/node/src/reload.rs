@@ -170,7 +170,9 @@ impl<'a> Reload<'a> {
         };
         // Both or neither: the settings change only when the users did.
         self.change(changes, || self.users.update(loaded))?;
+        let mut has_user_edits = false;
         if let Some(shared) = &self.shared_users {
+            has_user_edits = shared.accounts().are_shared() && *shared.accounts().files() != files;
             shared.accounts().set_files(files, Some(shared.take_import()));
         }
         self.access_keys.update(|_| Ok::<_, String>(access_keys))?;
@@ -202,6 +204,9 @@ impl<'a> Reload<'a> {
             Some(Some(Ok(()))) => line += &format!("; {}", key_file::describe(&self.keys)),
             // A snapshot has brought the key into use since the check.
             Some(Some(Err(error))) => line += &format!("; the old keys stay in force: {error}"),
+        }
+        if has_user_edits {
+            line += "; the edits of users and access keys go to the cluster next, and a warning names any that it refuses";
         }
         if !waiting.is_empty() {
             line += &format!("; {} will change with a restart", waiting.join(", "));
@@ -262,7 +267,7 @@ impl<'a> Reload<'a> {
                 acl_file::save(path, &self.users)?;
                 if self.are_users_shared() {
                     // Later edits of the file then take effect. An invalid file of keys only prevents that.
-                    drop(self.read_user_files(Some(Import::Merge)));
+                    drop(self.read_user_files(Some(shared_users::MERGE)));
                 }
                 Ok(())
             }

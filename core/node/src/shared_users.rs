@@ -18,6 +18,9 @@ pub(super) const SHARED: &str = "SHARED_USERS";
 /// An operator creates it to put the node's files in force without a login.
 const LOAD: &str = "LOAD_USERS";
 
+/// The import of a start or a reload.
+pub(super) const MERGE: Import = Import::Merge(shared::compare);
+
 /// What `requirepass`, the text of the ACL file and the access keys say.
 ///
 /// # Errors
@@ -72,15 +75,15 @@ impl SharedUsers {
     /// How files that were just read are to be imported. A request to load them counts once.
     pub fn take_import(&self) -> Import {
         if !self.directory.join(LOAD).exists() {
-            return Import::Merge;
+            return MERGE;
         }
         match founding::remove(&self.directory, LOAD) {
             // Its files are in force anyway.
-            Ok(()) if !self.accounts().are_shared() => return Import::Merge,
+            Ok(()) if !self.accounts().are_shared() => return MERGE,
             Ok(()) => info!(target: NODE, "found {LOAD}: this node's files replace the users of the cluster"),
             Err(cause) => {
                 warn!(target: NODE, "{LOAD} is ignored, because it cannot be removed: {cause}");
-                return Import::Merge;
+                return MERGE;
             }
         }
         Import::Replace

@@ -10,7 +10,9 @@ use grants::Grants;
 use pinion_wal::{LogIndex, Mono};
 
 use super::Groups;
-use crate::catalog::accounts::{ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, EDIT_RETRY_MS, Edit, Files};
+use crate::catalog::accounts::{
+    ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, DEFAULT_USER, EDIT_RETRY_MS, Edit, Files,
+};
 use crate::catalog::to_json;
 use crate::consensus::peer::{Outgoing, Said, Urgency};
 use crate::limits::CLOCK_DRIFT_PERCENT_MAX;
@@ -31,6 +33,8 @@ const POLL_MS: u64 = 5;
 const AWAITED_MS: u64 = 20;
 /// A replacement by the files is given up after this time. Later, it could undo changes that its operator has not seen.
 const REPLACEMENT_MS_MAX: u64 = 60_000;
+/// The log reports an import that has waited this long.
+const IMPORT_OVERDUE_MS: u64 = 10_000;
 /// A log line names this many entries.
 const NAMES_SHOWN: usize = 5;
 const NEVER: Mono = Mono(u64::MAX);
@@ -53,6 +57,8 @@ pub(super) struct Keeper {
     next_edit: Mono,
     /// When a waiting replacement is given up.
     replacement_end: Option<Mono>,
+    /// When a waiting import is reported as overdue.
+    import_due: Option<Mono>,
     /// The names that the running import has asked to change.
     imported: Vec<String>,
     grants: Option<Grants>,
@@ -267,32 +273,43 @@ impl Groups {
     /// Sends the edit that the files call for. The import ends when they call for none.
     fn import_files(&mut self) {
         let (register, now) = (self.env.peers.register.clone(), self.env.now.mono);
-        let Some((files, import)) = register.accounts.import() else { return };
-        if import == Import::Replace
+        let Some((before, files, import)) = register.accounts.import() else { return };
+        if matches!(import, Import::Replace)
             && *self.keeper.replacement_end.get_or_insert(now.plus_millis(REPLACEMENT_MS_MAX)) <= now
         {
             self.env.say(
                 "the users were not replaced, because group 0 does not answer. Create LOAD_USERS again"
                     .to_owned(),
             );
-            return self.end_import(&files);
+            return self.end_import(&files, true);
+        }
+        if !Arc::ptr_eq(&before, &files)
+            && *self.keeper.import_due.get_or_insert(now.plus_millis(IMPORT_OVERDUE_MS)) <= now
+        {
+            self.keeper.import_due = Some(NEVER);
+            self.env.say(
+                "the edits of this node's users and access keys are not in force yet, because group 0 does not answer. \
+                 See `pinionctl cluster status`, and do not restart this node before they are"
+                    .to_owned(),
+            );
         }
         let is_due = now < register.accounts.lease_end() && self.keeper.next_edit <= now;
         let Some(accounts) = self.keeper.published.clone().filter(|_| is_due) else { return };
         let node = self.env.layout.node.0;
-        let (changes, outdated) = match import {
-            Import::Merge => accounts.merge(node, &files),
+        let (changes, refused) = match import {
+            Import::Merge(compare) => accounts.merge(node, &before, &files, compare),
             Import::Replace => (accounts.differences(&files), Vec::new()),
         };
         let edit = Edit {
             base: accounts.version,
             ticket: (!changes.is_empty()).then_some(self.env.peers.life),
             source: Some(node),
-            agrees: outdated.is_empty().then_some(files.scope),
+            agrees: refused.is_empty().then_some(files.scope),
             changes,
             is_everywhere: false,
         };
-        if !accounts.has_room_for(&edit.changes) {
+        let has_failed = !accounts.has_room_for(&edit.changes);
+        if has_failed {
             self.env.say(format!(
                 "the users and access keys of this node were not imported: the cluster's would exceed {} MiB. Remove some",
                 ACCOUNT_BYTES_MAX >> 20
@@ -303,12 +320,23 @@ impl Groups {
                 self.keeper.imported = edit.changes.keys().cloned().collect();
             }
             return self.edit_accounts(edit);
-        } else if !outdated.is_empty() {
+        } else if !refused.is_empty() {
             self.env.say(format!(
-                "this node's requirepass, aclfile or access-keys-file may be outdated, and is ignored for: {}. The \
-                 cluster's users are in force. Update the files, for example with ACL SAVE, or put them in force with ACL LOAD",
-                list(&outdated)
+                "this node's requirepass, aclfile or access-keys-file differs from the cluster, and is not in force: {}. \
+                 A start deletes nothing and widens no rights, and a reload applies only the edits since the start. Put \
+                 the files in force with ACL LOAD, or update them, for example with ACL SAVE",
+                list(&refused)
             ));
+        }
+        if before.scope.default_user
+            && !files.scope.default_user
+            && accounts.value(DEFAULT_USER) != files.values.get(DEFAULT_USER)
+        {
+            self.env.say(
+                "this node no longer defines the default user, which stays as it is in the cluster. Change it with ACL \
+                 SETUSER, or with CONFIG SET requirepass"
+                    .to_owned(),
+            );
         }
         self.keeper.imported.retain(|name| accounts.value(name) == files.values.get(name));
         if !self.keeper.imported.is_empty() {
@@ -317,12 +345,13 @@ impl Groups {
                 list(&self.keeper.imported)
             ));
         }
-        self.end_import(&files);
+        self.end_import(&files, has_failed);
     }
 
-    fn end_import(&mut self, files: &Arc<Files>) {
-        self.env.peers.register.accounts.end_import(files);
-        (self.keeper.replacement_end, self.keeper.imported) = (None, Vec::new());
+    fn end_import(&mut self, files: &Arc<Files>, has_failed: bool) {
+        self.env.peers.register.accounts.end_import(files, has_failed);
+        (self.keeper.replacement_end, self.keeper.import_due, self.keeper.imported) =
+            (None, None, Vec::new());
     }
 }
 

@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pinion_wal::Mono;
 
-use crate::catalog::accounts::{Accounts, Files};
+use crate::catalog::accounts::{Accounts, Compare, Files};
 
 /// How the files of a node change the accounts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub enum Import {
     /// Only where an operator has [edited](Accounts::merge) them.
-    Merge,
+    Merge(Compare),
     /// Wherever they differ.
     Replace,
 }
@@ -22,6 +22,8 @@ pub enum Import {
 struct Contents {
     accounts: Option<Arc<Accounts>>,
     files: Arc<Files>,
+    /// The files as of the start or the last completed import. A difference from them is an edit.
+    imported: Option<Arc<Files>>,
     import: Option<Import>,
 }
 
@@ -134,12 +136,15 @@ impl SharedAccounts {
         self.lock().files.clone()
     }
 
-    /// Core 0 imports them as soon as it has current accounts.
+    /// Core 0 imports them as soon as it has current accounts. Without `import`, the caller puts them in force.
     pub fn set_files(&self, files: Files, import: Option<Import>) {
-        let mut contents = self.lock();
+        let (mut contents, files) = (self.lock(), Arc::new(files));
+        if import.is_none() || contents.imported.is_none() || !self.are_shared() {
+            contents.imported = Some(files.clone());
+        }
         // A reload must not cancel a replacement that still waits.
-        let import = contents.import.filter(|waiting| *waiting == Import::Replace).or(import);
-        (contents.files, contents.import) = (Arc::new(files), import);
+        let import = contents.import.filter(|waiting| matches!(waiting, Import::Replace)).or(import);
+        (contents.files, contents.import) = (files, import);
         self.has_import.store(import.is_some(), Ordering::Release);
     }
 
@@ -149,14 +154,18 @@ impl SharedAccounts {
         self.has_import.load(Ordering::Acquire)
     }
 
-    pub(crate) fn import(&self) -> Option<(Arc<Files>, Import)> {
+    /// The files of the last import, those that wait, and how to import them.
+    pub(crate) fn import(&self) -> Option<(Arc<Files>, Arc<Files>, Import)> {
         let contents = self.lock();
-        contents.import.map(|import| (contents.files.clone(), import))
+        Some((contents.imported.clone()?, contents.files.clone(), contents.import?))
     }
 
-    /// Ends the import, unless newer files have replaced these.
-    pub(crate) fn end_import(&self, files: &Arc<Files>) {
+    /// Ends the import, unless newer files have replaced these. After a failure, the next one finds the same edits.
+    pub(crate) fn end_import(&self, files: &Arc<Files>, has_failed: bool) {
         let mut contents = self.lock();
+        if !has_failed {
+            contents.imported = Some(files.clone());
+        }
         if Arc::ptr_eq(&contents.files, files) {
             contents.import = None;
             self.has_import.store(false, Ordering::Release);

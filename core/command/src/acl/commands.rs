@@ -44,6 +44,15 @@ impl Commands {
             })
     }
 
+    /// Whether `other` permits everything that this set permits.
+    pub fn is_within(&self, other: &Self) -> bool {
+        self.bits.iter().zip(other.bits).all(|(own, others)| own & !others == 0)
+            && self
+                .first_arguments
+                .iter()
+                .all(|(&bit, allowed)| allowed.keys().all(|it| other.permits(bit, Some(it))))
+    }
+
     fn first_arguments_of(&self, bit: Bit) -> impl Iterator<Item = &Vec<u8>> {
         self.first_arguments.get(&bit).into_iter().flat_map(IndexMap::values)
     }

@@ -62,6 +62,25 @@ impl Selector {
         self.commands.is_all() && self.keys.is_none() && self.channels.is_none()
     }
 
+    /// Whether `other` is known to allow everything that this one allows. Patterns are compared as text.
+    pub(super) fn is_within(&self, other: &Self) -> bool {
+        fn are_within<V>(
+            own: &Option<Patterns<V>>,
+            other: &Option<Patterns<V>>,
+            fits: fn(&V, &V) -> bool,
+        ) -> bool {
+            let Some(other) = other else { return true };
+            let is_covered =
+                |(pattern, own): (&Vec<u8>, &V)| other.get(pattern).is_some_and(|it| fits(own, it));
+            own.as_ref().is_some_and(|own| own.iter().all(is_covered))
+        }
+        self.commands.is_within(&other.commands)
+            && are_within(&self.keys, &other.keys, |own, other| {
+                own.reads <= other.reads && own.writes <= other.writes
+            })
+            && are_within(&self.channels, &other.channels, |(), ()| true)
+    }
+
     /// Whether it allows reading every key.
     pub(super) fn reads_all_keys(&self) -> bool {
         self.keys.as_ref().is_none_or(|patterns| patterns.get(&b"*"[..]).is_some_and(|allows| allows.reads))

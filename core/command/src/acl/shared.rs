@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use pinion_gateway::access::AccessKeys;
-use pinion_shard::accounts::{Accounts, Changes, Files, KEY, Scope, Secret, USER};
+use pinion_shard::accounts::{Accounts, Changes, Effect, Files, KEY, Scope, Secret, USER};
 
 use super::hash::Hash;
 use super::user::User;
@@ -54,6 +54,24 @@ pub fn install(users: &Users, accounts: &Accounts, has_lease: bool) -> Users {
         Some((new.into(), continues))
     });
     users.replaced(accounts.version, entries)
+}
+
+/// What the replacement of a user's or a key's value does to the access that it grants.
+#[must_use]
+pub fn compare(name: &str, old: &Secret, new: &Secret) -> Effect {
+    if name.starts_with(KEY) {
+        let [old, new] = [old, new].map(|value| value.0.split_once(' ').map(|(_, user)| user));
+        return if old == new { Effect::Rotates } else { Effect::Widens };
+    }
+    let [old, new] = [old, new].map(|value| User::from_rules(Vec::new(), &bytes_of(&value.0)));
+    let opens = new.is_enabled() && !old.is_enabled() || new.needs_no_password() && !old.needs_no_password();
+    if opens || !new.has_rights_within(&old) {
+        Effect::Widens
+    } else if old.needs_no_password() || new.passwords().iter().all(|it| old.passwords().contains(it)) {
+        Effect::Narrows
+    } else {
+        Effect::Rotates
+    }
 }
 
 /// Whether a valid ACL file has a line for the default user.
@@ -128,6 +146,28 @@ mod tests {
         share(&mut accounts, first_accounts(&users, &Files::default()));
         let lines = |users: &Users| Vec::from_iter(users.iter().map(User::line));
         assert_eq!(lines(&install(&Users::default(), &accounts, false)), lines(&users));
+    }
+
+    #[test]
+    fn only_a_change_that_grants_nothing_counts_as_narrowing() {
+        let old = with(&Users::default(), b"app", b"on,>a,>b,~x*,%R~y,&news,+@read,+select|0,(+set ~z)");
+        let value = |users: &Users| entry_value(users.get(b"app").expect("it exists"));
+        for (rules, effect) in [
+            (
+                &["off", "<a", "-get", "resetkeys,%W~x*", "resetchannels", "clearselectors"][..],
+                Effect::Narrows,
+            ),
+            (&[">c", "resetpass,>c,-get"], Effect::Rotates),
+            (&["nopass", "+set", "~y", "allkeys", "&*", "+select|1", "(+set ~x*)"], Effect::Widens),
+        ] {
+            for rules in rules {
+                let new = with(&old, b"app", rules.as_bytes());
+                assert_eq!(compare("user app", &value(&old), &value(&new)), effect, "{rules}");
+            }
+        }
+        assert_eq!(compare("user app", &value(&with(&old, b"app", b"off")), &value(&old)), Effect::Widens);
+        let key = |new: &str| compare("key K", &Secret("one app".to_owned()), &Secret(new.to_owned()));
+        assert_eq!(["two app", "one admin"].map(key), [Effect::Rotates, Effect::Widens]);
     }
 
     #[test]

@@ -91,6 +91,13 @@ impl User {
         self.no_password == other.no_password && self.passwords == other.passwords
     }
 
+    /// Whether `other` is known to have all rights of this user.
+    pub(super) fn has_rights_within(&self, other: &Self) -> bool {
+        let is_covered =
+            |own: &Selector| own.is_within(&other.root) || other.selectors.iter().any(|it| own.is_within(it));
+        is_covered(&self.root) && self.selectors.iter().all(is_covered)
+    }
+
     /// Whether it may do everything.
     #[must_use]
     pub const fn is_unrestricted(&self) -> bool {

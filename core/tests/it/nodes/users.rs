@@ -10,6 +10,8 @@ use super::leadership::groups;
 use super::transactions::Scene;
 use super::*;
 
+const MERGE: Import = Import::Merge(shared::compare);
+
 /// Three nodes with two cores, the user `app` and the key `k`.
 fn scene(seed: u64) -> Scene {
     let mut scene = Scene::of(start(seed, 2, 4), Default::default());
@@ -157,24 +159,26 @@ fn a_deleted_user_cannot_log_in_after_a_power_cut() {
 #[test]
 fn files_change_only_what_an_operator_has_edited() {
     let mut scene = scene(904);
-    (0..2).for_each(|node| scene.read_file(node, "user app on >old ~* &* +@all", Import::Merge));
+    (0..2).for_each(|node| scene.read_file(node, "user app on >old ~* &* +@all", MERGE));
     assert_eq!(scene.ask(2, "ACL DELUSER app"), ":1");
     scene.cluster.crash(1, Pattern::Nothing);
     scene.cluster.restart(1);
     let edited = "user app on >old ~* &* +@all\nuser new on >secret";
-    scene.read_file(1, edited, Import::Merge);
+    scene.read_file(1, edited, MERGE);
     assert_eq!(scene.ask(0, "ACL USERS"), "*2 default new");
     let remarks = groups(&mut scene.cluster, 1).take_remarks();
-    assert!(remarks.iter().any(|line| line.contains("is ignored for: user app.")), "{remarks:?}");
+    assert!(remarks.iter().any(|line| line.contains("not in force: user app.")), "{remarks:?}");
     scene.read_file(1, edited, Import::Replace);
     assert_eq!(scene.ask(0, "ACL USERS"), "*3 app default new");
     let client = scene.log_in(0, "old");
-    scene.read_file(1, "user app on >other ~* &* +@all", Import::Merge);
+    scene.read_file(1, "user app on >other ~* &* +@all", MERGE);
     assert_eq!(scene.say(client, "GET k"), "closed");
 
     scene.isolate(1, 10 * MILLIS);
     scene.read_file(1, "", Import::Replace);
     scene.pass(7 * MILLIS);
+    let remarks = groups(&mut scene.cluster, 1).take_remarks();
+    assert!(remarks.iter().any(|line| line.contains("are not in force yet")), "{remarks:?}");
     scene.cluster.mend();
     scene.pass(MILLIS);
     assert_eq!(scene.ask(1, "ACL USERS"), "*2 app default", "a request to load the files expires");

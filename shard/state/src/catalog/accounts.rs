@@ -5,7 +5,8 @@
 //! | invariant | why it holds |
 //! |---|---|
 //! | an edit is applied at most once, and only to the version it was made for | [`Accounts::apply`] |
-//! | a node's files never undo a change that they have not seen | [`Accounts::merge`] |
+//! | files that a running node has not seen change delete no name, and widen no rights | [`Accounts::merge`] |
+//! | every difference between the files and the accounts is applied or reported | [`Accounts::merge`] |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -86,6 +87,20 @@ pub struct Files {
     /// By name.
     pub values: BTreeMap<String, Secret>,
 }
+
+/// What the replacement of a value does to the access that it grants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It grants no new right, and accepts no new password or secret.
+    Narrows,
+    /// It grants no new right, but accepts a new password or secret.
+    Rotates,
+    /// It may grant a new right.
+    Widens,
+}
+
+/// Finds the effect for a name, its old value and its new value.
+pub type Compare = fn(&str, &Secret, &Secret) -> Effect;
 
 /// A change, as group 0 logs it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -262,31 +277,54 @@ impl Accounts {
         changes
     }
 
-    /// Divides the [differences](Accounts::differences) into those that an operator has made in the files of `node`,
-    /// and the names for which those files may be outdated.
+    /// Divides the [differences](Accounts::differences) into the changes to make, and the names to report as refused.
     ///
-    /// The files have changed if the cluster has not changed a name since they last agreed with it. They may also have
-    /// been put back from an old copy, so they restore no deleted name and no earlier value.
+    /// `before` is what the files of `node` said when its running process last imported them. At a start it equals
+    /// `files`, because the node cannot tell an edit from an old copy.
+    ///
+    /// | the name in the files | is applied if |
+    /// |---|---|
+    /// | was removed since `before` | always |
+    /// | was edited since `before` | the cluster still has the value of `before`, or the new value is harmless |
+    /// | is as in `before` | the value is harmless, and no one else has changed the name since the files last agreed |
     #[must_use]
-    pub fn merge(&self, node: u64, files: &Files) -> (Changes, Vec<String>) {
-        let (agreed, has_same_scope) = match self.agreed.get(&node) {
-            Some(&(version, scope)) if scope == files.scope => (version, true),
+    pub fn merge(
+        &self,
+        node: u64,
+        before: &Files,
+        files: &Files,
+        compare: Compare,
+    ) -> (Changes, Vec<String>) {
+        let agreed = match self.agreed.get(&node) {
+            Some(&(version, scope)) if scope == files.scope => version,
             // The node had no opinion on some names, so the agreement says nothing about them.
-            Some(_) => (FIRST_VERSION, false),
-            None => (0, false),
+            Some(_) => FIRST_VERSION,
+            None => 0,
         };
-        let is_outdated = |name: &String, value: &mut Option<Secret>| match self.entries.get(name) {
-            _ if planted::is("outdated-files-imported") => false,
-            None => agreed == 0 || self.has_forgotten,
-            Some(entry) if entry.changed > agreed && entry.source != Some(node) => true,
-            Some(entry) => match value {
-                Some(value) => entry.value.is_none() || entry.former.contains(&value.digest()),
-                None => !has_same_scope,
-            },
+        let is_refused = |name: &String, value: &mut Option<Secret>| {
+            let (value, earlier) = (value.as_ref(), before.values.get(name));
+            let is_harmless = || value.is_some_and(|value| self.is_harmless(name, value, compare));
+            let is_applied = if value == earlier {
+                let is_own = |entry: &Entry| entry.changed <= agreed || entry.source == Some(node);
+                self.entries.get(name).map_or(agreed > 0, is_own) && is_harmless()
+            } else {
+                value.is_none() || self.value(name) == earlier || is_harmless()
+            };
+            !is_applied && !planted::is("outdated-files-imported")
         };
         let mut changes = self.differences(files);
-        let outdated = changes.extract_if(.., is_outdated).map(|(name, _)| name).collect();
-        (changes, outdated)
+        let refused = changes.extract_if(.., is_refused).map(|(name, _)| name).collect();
+        (changes, refused)
+    }
+
+    /// Whether this value gives no access back, even if it comes from an old copy of a file.
+    fn is_harmless(&self, name: &str, value: &Secret, compare: Compare) -> bool {
+        let Some(entry) = self.entries.get(name) else { return !self.has_forgotten };
+        entry.value.as_ref().is_some_and(|current| match compare(name, current, value) {
+            Effect::Narrows => true,
+            Effect::Rotates => !entry.former.contains(&value.digest()),
+            Effect::Widens => false,
+        })
     }
 }
 
@@ -310,10 +348,31 @@ mod tests {
         accounts.apply(Edit { base, ticket, changes: changes(words), ..Edit::default() });
     }
 
+    /// A value is a digit for the rights, and then a password.
+    fn compare(_: &str, old: &Secret, new: &Secret) -> Effect {
+        match (old.0.split_at(1), new.0.split_at(1)) {
+            (old, new) if new.0 > old.0 => Effect::Widens,
+            (old, new) if new.1 != old.1 => Effect::Rotates,
+            _ => Effect::Narrows,
+        }
+    }
+
+    fn files(scope: Scope, words: &str) -> Files {
+        let values = changes(words).into_iter().map(|(name, value)| (name, value.expect("it has a value")));
+        Files { scope, values: values.collect() }
+    }
+
     /// Starts a node with these files, and returns the users.
     fn start(accounts: &mut Accounts, node: u64, scope: Scope, words: &str) -> String {
-        let values = changes(words).into_iter().map(|(name, value)| (name, value.expect("it has a value")));
-        let (changes, outdated) = accounts.merge(node, &Files { scope, values: values.collect() });
+        import(accounts, node, &files(scope, words), &files(scope, words))
+    }
+
+    fn reload(accounts: &mut Accounts, node: u64, before: &str, after: &str) -> String {
+        import(accounts, node, &files(ALL, before), &files(ALL, after))
+    }
+
+    fn import(accounts: &mut Accounts, node: u64, before: &Files, files: &Files) -> String {
+        let ((changes, outdated), scope) = (accounts.merge(node, before, files, compare), files.scope);
         let (ticket, agrees) = ((!changes.is_empty()).then_some(0), outdated.is_empty().then_some(scope));
         let (base, source) = (accounts.version, Some(node));
         accounts.apply(Edit { base, ticket, changes, source, agrees, ..Edit::default() });
@@ -332,18 +391,35 @@ mod tests {
     #[test]
     fn edits_of_files_take_effect_node_by_node() {
         let mut accounts = founded("a=1 b=1");
-        assert_eq!(start(&mut accounts, 1, ALL, "a=2 c=1"), "a=2 c=1");
-        assert_eq!(start(&mut accounts, 2, ALL, "a=1 b=1"), "a=2 c=1");
-        assert_eq!(start(&mut accounts, 2, ALL, "a=2 c=1"), "a=2 c=1");
-        assert_eq!(start(&mut accounts, 2, ALL, "a=3 d=1"), "a=3 d=1");
+        for (before, after) in [("a=1 b=1", "a=2 c=1"), ("a=2 c=1", "a=1 b=1")] {
+            assert_eq!(reload(&mut accounts, 1, before, after), after);
+            assert_eq!(reload(&mut accounts, 2, before, before), after);
+            assert_eq!(reload(&mut accounts, 2, before, after), after);
+        }
+    }
+
+    #[test]
+    fn an_edit_overrides_a_command_unless_it_gives_access_back() {
+        let mut accounts = founded("a=5x b=5x c=5x d=5x e=5x");
+        command(&mut accounts, "a=6x b=3x c d=5y e=6x f=1");
+        let users = reload(&mut accounts, 1, "a=5x b=5x c=5x d=5x e=5x", "a=4z b=4x c=4x d=5x");
+        assert_eq!(users, "a=4z b=3x d=5y f=1");
+    }
+
+    #[test]
+    fn a_start_adds_narrows_and_rotates_but_never_deletes_or_widens() {
+        let mut accounts = founded("a=1 b=1 c=1x d=1");
+        assert_eq!(reload(&mut accounts, 1, "a=1 b=1 c=1x d=1", "a=2 b=1 c=1x d=1"), "a=2 b=1 c=1x d=1");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=1 b=2 c=1y e=1"), "a=1 b=1 c=1y d=1 e=1");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=2 c=1x"), "a=1 b=1 c=1y d=1 e=1");
     }
 
     #[test]
     fn a_file_from_an_old_copy_restores_nothing() {
-        let mut accounts = founded("a=1 b=1");
-        command(&mut accounts, "a b=2");
-        assert_eq!(start(&mut accounts, 1, ALL, "b=2"), "b=2");
-        assert_eq!(start(&mut accounts, 1, ALL, "a=1 b=1"), "b=2");
+        let mut accounts = founded("a=1 b=1x");
+        command(&mut accounts, "a b=1y");
+        assert_eq!(start(&mut accounts, 1, ALL, "b=1y"), "b=1y");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=1 b=1x"), "b=1y");
     }
 
     #[test]
@@ -357,13 +433,13 @@ mod tests {
     fn a_start_never_undoes_a_later_change() {
         let mut accounts = founded("a=1 b=1");
         command(&mut accounts, "a");
-        assert_eq!(start(&mut accounts, 1, ALL, "a=1 b=2 c=1"), "b=2 c=1");
-        assert_eq!(start(&mut accounts, 1, ALL, "a=2 b=3 c=1"), "b=3 c=1");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=1 b=1x c=1"), "b=1x c=1");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=0 b=1y c=1"), "b=1y c=1");
         command(&mut accounts, "c b=1");
-        assert_eq!(start(&mut accounts, 2, ALL, "a=2 b=3 c=1"), "b=1");
+        assert_eq!(start(&mut accounts, 2, ALL, "a=0 b=0 c=1"), "b=1");
         assert_eq!(start(&mut accounts, 3, ALL, "a=1 d=1"), "b=1", "a new member changes nothing");
         assert_eq!(start(&mut accounts, 2, Scope::default(), ""), "b=1");
-        assert_eq!(start(&mut accounts, 2, ALL, "a=1 b=3 c=1"), "b=1", "its files were missing once");
+        assert_eq!(start(&mut accounts, 2, ALL, "a=1 b=0 c=1"), "b=1", "its files were missing once");
     }
 
     #[test]

@@ -73,17 +73,18 @@ fn a_new_cluster_shares_its_users_and_follows_edits_of_its_files() {
     scratches[2].write("users.acl", &[ADMIN, APP, "user added on >secret\n"].concat());
     scratches[2].write("keys", "NEW 0123456789abcdef default\n");
     let mut servers = site.start_all();
-    servers[0].await_line("may be outdated");
+    servers[0].await_line("not in force: user app");
+    servers[2].await_line("not in force: key OLD");
     for server in &servers {
         eventually(|| accepts(server, "added", "secret"));
         assert!(accepts(server, "unsaved", "secret") && !accepts(server, "app", "secret"));
-        assert!(knows_key(server, "NEW") && !knows_key(server, "OLD"));
+        assert!(knows_key(server, "NEW") && knows_key(server, "OLD"), "a restart deletes nothing");
     }
 
     assert_eq!(admin(&servers[2]).ask(&["ACL", "SAVE"]), "OK");
     assert_eq!(admin(&servers[2]).ask(&["ACL", "DELUSER", "unsaved"]), "1");
     assert_eq!(admin(&servers[2]).ask(&["ACL", "LOAD"]), "OK");
-    assert!(accepts(&servers[0], "unsaved", "secret"));
+    assert!(accepts(&servers[0], "unsaved", "secret") && !knows_key(&servers[0], "OLD"));
     scratches[2].write("users.acl", "user broken +nonsense\n");
     assert!(admin(&servers[2]).ask(&["ACL", "LOAD"]).contains("no change to the previously active"));
 
@@ -96,6 +97,43 @@ fn a_new_cluster_shares_its_users_and_follows_edits_of_its_files() {
     hang_up(&servers[1]);
     eventually(|| accepts(&servers[0], "default", "admin"));
     assert!(!scratches[1].path().join("data/LOAD_USERS").exists());
+}
+
+/// O11
+#[test]
+fn a_reload_applies_an_old_line_and_a_restart_with_an_old_file_grants_and_deletes_nothing() {
+    const READER: &str = "user app on >secret ~* +@read\n";
+    let Some(cpus) = cpus(1) else { return };
+    let site = Site(Nodes::new("reverted-users", 27), cpus);
+    let write = |node: usize, users: &str, keys: &str| {
+        site.0.scratches[node].write("users.acl", &[ADMIN, users].concat());
+        site.0.scratches[node].write("keys", keys);
+    };
+    let may_flush =
+        |server: &Server| admin(server).ask(&["ACL", "DRYRUN", "app", "FLUSHALL"]).starts_with("OK");
+    (0..3).for_each(|node| write(node, READER, ""));
+    let mut servers = site.start_all();
+    let newer = [READER, "user newer on >secret\n"].concat();
+    for (users, keys, is_wide) in [(APP, "", true), (&newer, "NEWER 0123456789abcdef app\n", false)] {
+        for (node, server) in servers.iter().enumerate() {
+            write(node, users, keys);
+            hang_up(server);
+        }
+        eventually(|| servers.iter().all(|server| may_flush(server) == is_wide));
+    }
+    for node in 0..3 {
+        servers[node].kill();
+        write(node, APP, "");
+        servers[node] = site.start(node);
+        servers[node].await_line("not in force: key NEWER, user app, user newer");
+    }
+    // A reload that only rotates the log finds no edit.
+    hang_up(&servers[0]);
+    servers[0].await_line("was reloaded");
+    assert_eq!(settled(&mut admin(&servers[0]), &["ACL", "SETUSER", "last"]), "OK");
+    for server in &servers {
+        assert!(!may_flush(server) && accepts(server, "newer", "secret") && knows_key(server, "NEWER"));
+    }
 }
 
 #[test]
