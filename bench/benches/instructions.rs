@@ -117,6 +117,13 @@ fn exchange(node: &mut Node, clients: &[ClientId], pipelines: &[Vec<u8>], replie
     }
 }
 
+/// Connects a client in the relaxed mode, in which a pipeline of one command takes the plain path.
+fn connect(node: &mut Node, core: usize) -> ClientId {
+    let client = node.connect(core);
+    exchange(node, &[client], &[array(&["PINION", "ORDER", "RELAXED"])], b"+OK\r\n");
+    client
+}
+
 /// Callgrind counts only inside this function.
 #[inline(never)]
 fn measured(work: &mut dyn FnMut()) {
@@ -148,7 +155,8 @@ fn scaled(operation: Operation, cores: usize, groups: usize, pipeline: usize) {
     const REQUESTS_MIN: usize = 40_000;
     // The simulated disk is slow to fill large segments.
     let mut node = start(cores, groups, pinion_wal::Options { segment_bytes: 4 << 20, ..Default::default() });
-    let clients = Vec::from_iter((0..cores * ARRIVALS * CYCLE).map(|number| node.connect(number % cores)));
+    let clients =
+        Vec::from_iter((0..cores * ARRIVALS * CYCLE).map(|number| connect(&mut node, number % cores)));
     let per_round = cores * ARRIVALS * pipeline;
     let rounds = (REQUESTS_MIN / per_round).max(CYCLE);
     let mut run = |operation: Operation| {
@@ -194,7 +202,7 @@ fn main() {
         return scaled(operation, cores, groups, pipeline);
     }
     let mut node = start(1, 4, pinion_wal::Options::default());
-    let clients: Vec<ClientId> = (0..CONNECTIONS).map(|_| node.connect(0)).collect();
+    let clients: Vec<ClientId> = (0..CONNECTIONS).map(|_| connect(&mut node, 0)).collect();
 
     if matches!(operation, Operation::Script) {
         let load = array(&["SCRIPT", "LOAD", SCRIPT]);

@@ -35,8 +35,6 @@
 //! | `orphans-removed-at-once` | files on volumes that have no link are removed although groups are damaged |
 //! | `directory-not-locked` | a server uses a data directory without locking it |
 //! | `overload-is-final` | overload is answered with an error after which no client tries again |
-//! | `large-replies-dropped` | the reply of a write is dropped as soon as memory is full |
-//! | `writes-never-pause` | replies of writes are kept without a limit |
 //! | `fetching-times-out` | a member gives up large replies at the timeout, although its client is reading them |
 //! | `takes-unpaced` | a pipeline pops all its elements at once, although its client does not read |
 //! | `retry-repeats-all-replies` | a retry also fetches the replies that have arrived |
@@ -83,11 +81,11 @@
 //! | `error-without-remedy` | errors of start-up give the bare reason of the system, or none |
 //! | `retried-read-overtaken` | a read keeps its reply although an earlier read of its connection is sent again |
 //! | `rerouted-wait-fails` | a blocked client gets `TRYAGAIN` if ranges change as its time runs out |
-//! | `announcement-overtakes` | a push or PUBLISH does not wait for the earlier writes of its pipeline |
+//! | `order-ignored` | a command does not wait for the earlier commands of its pipeline |
 //! | `filters-ignored` | messages go to nodes without subscribers |
 //! | `filter-outlives-lease` | a publisher keeps using the filter of a node that it no longer hears |
 //! | `subscription-unannounced` | SUBSCRIBE is answered before other nodes know of it |
-//! | `failed-write-announced` | a push or PUBLISH runs although an earlier write of its pipeline has failed |
+//! | `failed-write-ignored` | a write runs although an earlier write of its pipeline has failed |
 
 pub use pinion_wal::planted::is;
 #[cfg(debug_assertions)]

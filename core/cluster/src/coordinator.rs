@@ -15,6 +15,7 @@ mod flush;
 mod gateways;
 mod once;
 mod peeks;
+mod pipelines;
 mod snapshot;
 mod suspects;
 
@@ -33,6 +34,8 @@ use pinion_shard::part::Part;
 use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recovery, Session, postpone};
 use pinion_shard::{CoreId, GroupId, Keyspace, ReplyError, ReplyTo};
 use pinion_wal::{Mono, planted};
+use pipelines::Pipelines;
+pub use pipelines::Position;
 use rustc_hash::FxHashMap;
 use suspects::Suspects;
 
@@ -204,6 +207,7 @@ struct Queued {
     job: Job,
     conn: Client,
     to: ReplyTo,
+    position: Position,
     lane: Lane,
     is_running: bool,
     /// It leaves the queue together with the other jobs of its batch.
@@ -243,6 +247,7 @@ pub struct Coordinator {
     running: Vec<Running>,
     ended: Rc<RefCell<Vec<Ended>>>,
     suspects: Suspects,
+    pipelines: Pipelines,
     /// When a batch may be able to start.
     next_start: Option<Mono>,
 }
@@ -258,28 +263,38 @@ impl Coordinator {
             running: Vec::new(),
             ended: Rc::default(),
             suspects: Suspects::default(),
+            pipelines: Pipelines::default(),
             next_start: None,
         }
     }
 
     #[inline]
     pub fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.link.is_idle()
+        self.queue.is_empty() && self.link.is_idle() && self.pipelines.refused.is_empty()
     }
 
-    /// Whether further jobs should wait or be refused.
+    /// The memory of the jobs that wait or run.
+    pub const fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    /// Whether further jobs should be refused.
     pub const fn is_full(&self) -> bool {
         self.queued_bytes >= QUEUED_BYTES_MAX
     }
 
     /// When it has something to do, if no reply comes.
     pub fn next_deadline(&self) -> Option<Mono> {
-        let ended = (!self.ended.borrow().is_empty()).then_some(Mono(0));
+        let ended =
+            (!self.ended.borrow().is_empty() || !self.pipelines.refused.is_empty()).then_some(Mono(0));
         [self.next_start, ended, self.link.next_deadline()].into_iter().flatten().min()
     }
 
     /// Queues a job of a connection of the core `to.core`. It ends as one [`Finished`].
-    pub fn submit(&mut self, mut job: Job, conn: ConnId, to: ReplyTo) {
+    pub fn submit(&mut self, mut job: Job, conn: ConnId, to: ReplyTo, position: Position) {
+        if self.pipelines.has_failed((to.core, conn), position) && !job.is_shared {
+            return self.pipelines.refused.push(Finished { to, reply: Err(ReplyError::TryAgain) });
+        }
         let is_alone = job.declared.flushes() || job.program.run_without_locks(&self.link).is_some();
         let lane = match (is_alone, job.is_shared) {
             (true, _) if planted::is("steps-share-a-lane") => Lane::Large,
@@ -295,6 +310,7 @@ impl Coordinator {
             job,
             conn: (to.core, conn),
             to,
+            position,
             lane,
             is_running: false,
             has_ended: false,
@@ -329,8 +345,16 @@ impl Coordinator {
     }
 
     /// Starts batches for the jobs that may run. `is_short_of_memory` holds back the reads whose replies were dropped.
-    pub fn start_batches(&mut self, rules: Rules, is_short_of_memory: bool) {
+    pub fn start_batches(
+        &mut self,
+        rules: Rules,
+        is_short_of_memory: bool,
+        has_much_unread: &dyn Fn(Client) -> bool,
+    ) {
         let now = self.link.now();
+        if !self.pipelines.held.iter().all(|&client| has_much_unread(client)) {
+            self.next_start = Some(now);
+        }
         for (lane, limit) in [(Lane::Writes, CHAINED_BATCHES_MAX), (Lane::Large, STEPWISE_JOBS_MAX)] {
             let room =
                 limit - self.running.iter().filter(|batch| batch.lane == lane && batch.has_made_way).count();
@@ -345,8 +369,15 @@ impl Coordinator {
         let mut batches: Vec<(Lane, Batch)> = Vec::new();
         // The lane of each connection's last job, if that job has joined a batch.
         let mut joined: FxHashMap<Client, Option<Lane>> = FxHashMap::default();
+        self.pipelines.held.clear();
         for queued in &mut self.queue {
-            let (lane, last) = (queued.lane, joined.entry(queued.conn).or_insert(Some(queued.lane)));
+            let lane = queued.lane;
+            let last = joined.entry(queued.conn).or_insert_with(|| {
+                let is_held =
+                    queued.position == Position::Later && !queued.is_running && has_much_unread(queued.conn);
+                self.pipelines.held.extend(is_held.then_some(queued.conn));
+                (!is_held).then_some(lane)
+            });
             if last.take() != Some(lane) || queued.is_running {
                 continue;
             }
@@ -371,6 +402,9 @@ impl Coordinator {
             let until = *queued.until.get_or_insert(now.plus_millis(rules.timeout_ms));
             batches[known].1.add(queued.number, queued.conn, &queued.job, queued.lease_ms, until);
             (queued.is_running, *last) = (true, Some(lane));
+        }
+        if !self.pipelines.held.is_empty() {
+            self.hold_jobs(now);
         }
         for (lane, mut batch) in batches {
             if matches!(lane, Lane::Reads | Lane::Writes) {
@@ -400,6 +434,7 @@ impl Coordinator {
     /// If the core `is_short_of_memory`, a batch of reads drops its long replies, and those jobs run again later.
     pub fn finish_batches(&mut self, is_short_of_memory: bool, counters: &mut Counters) -> Vec<Finished> {
         let (mut finished, now, contested) = (Vec::new(), self.link.now(), self.link.take_contested());
+        let mut failed: FxHashMap<Client, u64> = FxHashMap::default();
         for Ended { is_appended, verdicts, lookups, link } in self.ended.take() {
             let at = self.running.iter().position(|running| Rc::ptr_eq(&running.is_appended, &is_appended));
             let Running { begun, is_shared, .. } =
@@ -436,6 +471,9 @@ impl Coordinator {
                 counters.transaction_retries += u64::from(matches!(verdict.result, Some(Err(_))));
                 if let Some(reply) = queued.conclude(verdict, &self.link, begun, &contested) {
                     counters.transactions += 1;
+                    if reply.as_ref().is_err_and(|error| error.is_outage()) && queued.is_ordered_write() {
+                        failed.entry(queued.conn).or_insert(queued.number);
+                    }
                     finished.push(Finished { to: queued.to, reply });
                     self.queued_bytes -= queued.job.bytes;
                     queued.has_ended = true;
@@ -451,6 +489,10 @@ impl Coordinator {
             }
             self.next_start = (!self.queue.is_empty()).then_some(now);
         }
+        if !failed.is_empty() {
+            self.refuse_later_writes(&failed);
+        }
+        finished.append(&mut self.pipelines.refused);
         if self.queue.is_empty() {
             self.queue.shrink_to(IDLE_CAPACITY);
         }
@@ -471,6 +513,10 @@ fn opens_at(running: &[Running], lane: Lane) -> Option<Mono> {
 }
 
 impl Queued {
+    fn is_ordered_write(&self) -> bool {
+        self.position != Position::Unordered && !self.job.is_shared
+    }
+
     /// Returns the reply, or prepares the job for its next run.
     fn conclude(
         &mut self,

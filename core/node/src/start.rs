@@ -499,6 +499,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
     Live {
         latency_tracking: config.latency_tracking,
         socket_timestamps: config.socket_timestamps,
+        is_order_strict: config.is_order_strict,
         is_drained: config.is_drained,
         spreads_leaderships: config.spreads_leaderships,
         log_level: config.logs.level,

@@ -6,6 +6,7 @@ mod adoptions;
 mod backlog;
 mod blocking;
 mod bulk;
+mod bystanders;
 mod chains;
 mod clocks;
 mod copies;

@@ -98,7 +98,6 @@ impl<O: Owner> Context<'_, O> {
             self.clock.tracking = self.live.latency_tracking;
             self.observer.slow.set_log(self.live.slowlog_above_micros, self.live.slowlog_max);
             self.observer.spikes.set_threshold(self.live.latency_monitor_millis);
-            self.connections.is_strict = self.live.is_order_strict();
             configure_groups(self.owner, self.live, self.settings);
         }
         self.account.check_maxmemory(self.live.maxmemory, self.settings.buffer_bytes);

@@ -13,7 +13,7 @@
 //! | `answer` | reserves reply positions, and answers without a group |
 //! | `router` | turns typed replies into RESP, in order |
 //! | `gathering`, `report` | combine the replies of several groups or cores |
-//! | `settle`, `timeouts` | send output, apply backpressure, disconnect clients |
+//! | `settle`, `timeouts`, `pressure` | send output, apply backpressure, disconnect clients |
 //! | `blocking`, `wait` | CLIENT PAUSE, WAIT and DEBUG SLEEP |
 //! | `transaction` | stores the commands that MULTI queues |
 //! | `clients`, `monitors` | CLIENT LIST lines and MONITOR |
@@ -32,6 +32,7 @@ mod monitors;
 mod oversize;
 mod parked;
 pub mod portion;
+mod pressure;
 pub mod report;
 pub mod router;
 mod scatter;
@@ -71,10 +72,9 @@ use tracking::Trackers;
 pub struct Connections {
     /// The connection table, and the replies that each connection awaits.
     pub router: ReplyRouter,
-    /// The setting `strict-order`.
-    pub is_strict: bool,
     intake: Intake,
     timeouts: Timeouts,
+    looks: pressure::Looks,
     blocked: Blocked,
     parked: ParkedClients,
     monitors: Monitors,
@@ -105,9 +105,9 @@ impl Connections {
     ) -> Self {
         Self {
             router: ReplyRouter::new(core, cores, budgets),
-            is_strict: false,
             intake: Intake::new(budgets, value_bytes_max),
-            timeouts: Timeouts::new(budgets.pressure.clone()),
+            timeouts: Timeouts::default(),
+            looks: pressure::Looks::new(budgets.pressure.clone()),
             blocked: Blocked::default(),
             parked: ParkedClients::default(),
             monitors: Monitors::new(traffic),
@@ -134,6 +134,11 @@ impl Connections {
     /// What this turn has used of its budget for commands.
     pub const fn portion(&mut self) -> &mut Portion {
         &mut self.intake.portion
+    }
+
+    /// The bytes of writes that one connection may have outstanding.
+    pub const fn window_bytes_max(&self) -> usize {
+        self.intake.window_bytes_max
     }
 
     /// Whether any core has a monitor.
@@ -184,16 +189,13 @@ impl Connections {
 
     /// When the next timeout or check is due.
     pub fn next_deadline(&self) -> Option<Mono> {
-        let holds_shared_memory =
-            self.router.takes_from_siblings() || self.intake.partial_commands.borrower().is_some();
-        let pressure = holds_shared_memory.then(|| self.now.mono.plus_millis(settle::LOOK_MILLIS));
         let retry = self.router.flights.retries().and_then(Retries::next_deadline);
         [
             self.timeouts.next_look(),
             self.intake.stuck_at,
             self.next_halt_end(),
             self.parked.next_deadline(),
-            pressure,
+            self.next_look_for_pressure(),
             retry,
             self.router.next_look_for_room(),
         ]

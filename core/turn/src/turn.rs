@@ -182,7 +182,6 @@ impl<O: Owner> Core<O> {
         let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes)).with_local_groups();
         let mut connections =
             Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen());
-        connections.is_strict = live.is_order_strict();
         if neighbours.is_some() {
             let session = u128::from(seed) << 64 | u128::from(node.0);
             connections

@@ -196,6 +196,19 @@ impl ReplyError {
         }
     }
 
+    /// Whether the cause lies in the server, and not in the request or the data.
+    #[must_use]
+    pub const fn is_outage(self) -> bool {
+        use ReplyError::{
+            Corrupt, Damaged, DeadlinePassed, NoClock, Poisoned, ReplyLost, TablesDamaged, Unknown,
+        };
+        self.retryable()
+            || matches!(
+                self,
+                Unknown | ReplyLost | DeadlinePassed | Poisoned | Damaged | NoClock | Corrupt | TablesDamaged
+            )
+    }
+
     /// Whether the same request may succeed later, unchanged.
     #[must_use]
     pub const fn retryable(self) -> bool {

@@ -112,7 +112,7 @@ impl Batch {
         let mut session = Session::open(link, &self.declared, self.terms).await?;
         session.report_append(self.is_appended.clone());
         let end = link.now().plus_millis(RUN_MILLIS_MAX);
-        // The connections with a job that must run again. Their later jobs wait for it.
+        // The connections with a job that has failed or must run again. Their later jobs wait for its end.
         let mut delayed: Vec<Client> = Vec::new();
         let mut reply_bytes = 0;
         for (index, ((_, conn, program), verdict)) in self.jobs.iter().zip(verdicts).enumerate() {
@@ -126,8 +126,8 @@ impl Batch {
                 Err(abort @ Abort::Unavailable(..)) => return Err(abort),
                 // The earlier jobs may have taken the room.
                 Err(Abort::NeedsRoom) if index > 0 => break,
-                Err(Abort::Conflict(_) | Abort::Flushes) => delayed.push(*conn),
-                _ => {}
+                Err(_) => delayed.push(*conn),
+                Ok(_) => {}
             }
             reply_bytes += result.as_ref().map_or(0, Vec::len);
             let is_last =

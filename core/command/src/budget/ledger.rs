@@ -21,7 +21,7 @@ use std::fmt;
 pub use lease::{Budget, Lease};
 pub use overdraft::{Loan, OVERDRAFT_BYTES_MAX};
 pub use pool::Pool;
-pub use pressure::Pressure;
+pub use pressure::{Pressure, Urgency};
 pub use shares::{Claimant, Shares};
 pub use transit::Transit;
 

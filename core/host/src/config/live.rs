@@ -21,6 +21,8 @@ pub struct Live {
     pub latency_tracking: bool,
     /// Whether the kernel reports when the input of clients arrived.
     pub socket_timestamps: bool,
+    /// Whether the pipelines of connections that have chosen no mode keep their whole order.
+    pub is_order_strict: bool,
     /// Whether this node leads nothing that another one can lead.
     pub is_drained: bool,
     /// Whether it hands leaderships over so that they are spread.
@@ -60,6 +62,7 @@ impl Default for Live {
         Self {
             latency_tracking: true,
             socket_timestamps: false,
+            is_order_strict: true,
             is_drained: false,
             spreads_leaderships: true,
             log_level: logging::LEVEL,
@@ -125,13 +128,6 @@ fn advice_on(name: &str) -> String {
 }
 
 impl Live {
-    /// The setting `strict-order`. It is stored only as text.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_order_strict(&self) -> bool {
-        self.shown.get("strict-order").is_some_and(|value| value == "yes")
-    }
-
     /// What is in force after all of these changes: names in any case, and values as in a file.
     ///
     /// # Errors
@@ -176,7 +172,7 @@ impl Live {
         let shown = match name {
             "latency-tracking" => switch(&mut self.latency_tracking)?,
             "socket-timestamps" => switch(&mut self.socket_timestamps)?,
-            "strict-order" => switch(&mut false)?,
+            "strict-order" => switch(&mut self.is_order_strict)?,
             "drained" => switch(&mut self.is_drained)?,
             "spread-leaderships" => switch(&mut self.spreads_leaderships)?,
             "log-level" => {
@@ -261,7 +257,7 @@ mod tests {
             ("notify-keyspace-events", ""),
             ("tracking-table-max-keys", "1000000"),
             ("drained", "no"),
-            ("strict-order", "no"),
+            ("strict-order", "yes"),
             ("spread-leaderships", "yes"),
             ("log-level", "info"),
             ("slowlog-log-slower-than", "10000"),
@@ -319,8 +315,8 @@ mod tests {
     #[test]
     fn every_setting_that_is_said_to_reload_does() {
         let other = |name: &str| match name {
-            "latency-tracking" | "spread-leaderships" => "no",
-            "drained" | "strict-order" | "socket-timestamps" => "yes",
+            "latency-tracking" | "spread-leaderships" | "strict-order" => "no",
+            "drained" | "socket-timestamps" => "yes",
             "log-level" => "debug",
             "reads" => "stale 7",
             "slowlog-log-slower-than" => "-1",

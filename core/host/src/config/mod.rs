@@ -179,6 +179,8 @@ pub struct Config {
     pub latency_tracking: bool,
     /// Whether the kernel reports when the input of clients arrived.
     pub socket_timestamps: bool,
+    /// The setting `strict-order`.
+    pub is_order_strict: bool,
     /// Whether this node leads nothing that another one can lead.
     pub is_drained: bool,
     /// Whether it hands leaderships over so that they are spread.
@@ -392,6 +394,7 @@ impl Given {
             gateways: self.gateways()?,
             logs: self.logs()?,
             socket_timestamps: self.value("socket-timestamps", parse_bool)?.unwrap_or(false),
+            is_order_strict: self.value("strict-order", parse_bool)?.unwrap_or(true),
             latency_tracking: self.value("latency-tracking", parse_bool)?.unwrap_or(true),
             is_drained: self.value("drained", parse_bool)?.unwrap_or(false),
             spreads_leaderships: self.value("spread-leaderships", parse_bool)?.unwrap_or(true),
@@ -446,12 +449,8 @@ impl Given {
         }
         let mut shown = config.show();
         // `Config` cannot gain a field, so newer settings are stored only as text.
-        for name in ["admin-tls", "strict-order"] {
-            shown.push((
-                name,
-                if self.value(name, parse_bool)? == Some(true) { "yes" } else { "no" }.to_owned(),
-            ));
-        }
+        let has_admin_tls = self.value("admin-tls", parse_bool)? == Some(true);
+        shown.push(("admin-tls", if has_admin_tls { "yes" } else { "no" }.to_owned()));
         shown
             .push(("disk-reserve", self.value("disk-reserve", parse_memory)?.unwrap_or(1 << 30).to_string()));
         for name in ["table-dirs", "wal-dirs"] {
@@ -642,6 +641,7 @@ impl Config {
             (NOTIFY_KEYSPACE_EVENTS, self.event_classes.to_string()),
             ("tracking-table-max-keys", self.clients.tracked_keys_max.to_string()),
             ("latency-monitor-threshold", self.latency_monitor_millis.to_string()),
+            ("strict-order", if self.is_order_strict { "yes" } else { "no" }.to_owned()),
             ("socket-timestamps", if self.socket_timestamps { "yes" } else { "no" }.to_owned()),
             ("latency-tracking", if self.latency_tracking { "yes" } else { "no" }.to_owned()),
             ("maxclients", self.clients.clients_max.to_string()),

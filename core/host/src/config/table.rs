@@ -295,8 +295,8 @@ pub const SETTINGS: &[Setting] = &[
         "strict-order",
         Kind::Bool,
         "yes|no",
-        "no",
-        "Apply all pipelined commands of a connection in the order sent, also across ranges. Pipelines are slower",
+        "yes",
+        "Apply pipelined commands in the order sent. With no, consecutive commands with the same name keep it only per key",
     )
     .reloads(),
     setting("sentinel-name", Kind::Text, "NAME", super::SENTINEL_NAME, "The master name that Sentinel clients ask for. Use the same on all nodes"),

@@ -74,32 +74,37 @@ fn overtakes(setup: &str, second: &str) -> bool {
     is_early
 }
 
-/// O8
+/// T15
 #[test]
-fn an_announcement_follows_the_earlier_writes_of_its_pipeline() {
-    for second in ["PUBLISH news a", "LPUSH $k a", "ZADD $k 1 a", "XADD $k * a b", "MULTI; RPUSH $k a; EXEC"]
-    {
+fn a_command_follows_the_earlier_writes_of_its_pipeline() {
+    for second in ["HSET $k f v", "SET $k v", "PUBLISH news a", "LPUSH $k a", "MULTI; RPUSH $k a; EXEC"] {
         assert!(!overtakes("PING", second), "{second}");
+    }
+}
+
+/// T15
+#[test]
+fn the_relaxed_mode_reorders_only_commands_with_the_same_name() {
+    for second in ["SET $k v", "PUBLISH news a", "MULTI; HSET $k f v; EXEC", "GET absent; HSET $k f v"] {
+        assert!(!overtakes("PINION ORDER RELAXED", second), "{second}");
     }
 }
 
 #[test]
 fn strict_order_is_chosen_by_a_connection_or_a_setting() {
     for (setup, is_strict) in [
-        ("PING", false),
-        ("PINION ORDER STRICT", true),
-        ("PINION ORDER STRICT; RESET", false),
-        ("CONFIG SET strict-order yes", true),
-        ("CONFIG SET strict-order yes; PINION ORDER RELAXED", false),
+        ("PINION ORDER RELAXED", false),
+        ("PINION ORDER RELAXED; RESET", true),
+        ("CONFIG SET strict-order no", false),
+        ("CONFIG SET strict-order no; PINION ORDER STRICT", true),
     ] {
-        assert_eq!(overtakes(setup, "SET $k v"), !is_strict, "{setup}");
+        assert_eq!(overtakes(setup, "HSET $k f v"), !is_strict, "{setup}");
     }
 }
 
 #[test]
 fn strict_order_does_not_delay_the_requests_on_a_link_of_a_gateway() {
-    let (mut cluster, client, near, (other, far)) = scene(702);
-    pipeline(&mut cluster, client, "CONFIG SET strict-order yes");
+    let (mut cluster, _, near, (other, far)) = scene(702);
     let [link, observer] = [0; 2].map(|_| cluster.connect_gateway(0, 0).expect("the node runs"));
     let command = |step| request(&[b"PINION", b"RECORDS", encode(&[step]).as_operation().bytes()]);
     cluster.cut(0, other, 400);
@@ -111,9 +116,9 @@ fn strict_order_does_not_delay_the_requests_on_a_link_of_a_gateway() {
     assert_eq!(found, [Value::Array(vec![Value::Bulk(Some(b"\0\0\0\0\x03\0\0\0new".to_vec()))])]);
 }
 
-/// The write fails on the plain path, or as a job after 10 pairs.
+/// T15: the write fails on the plain path, or as a job after 10 pairs.
 #[test]
-fn an_announcement_is_refused_after_a_failed_write_until_the_pipeline_ends() {
+fn later_writes_are_refused_after_a_failed_write_until_the_pipeline_ends() {
     for pairs in [0, 10] {
         let (mut cluster, client, near, (other, far)) = scene(701);
         pipeline(&mut cluster, client, "CONFIG SET request-timeout 50");
@@ -121,14 +126,47 @@ fn an_announcement_is_refused_after_a_failed_write_until_the_pipeline_ends() {
         cluster.reset(other);
         cluster.run_until(10, |_| false);
         let before = format!("SET {{{near}}}a v; RPUSH {{{near}}}b v; ").repeat(pairs);
-        let commands = format!("{before}HSET {far} f v; LPUSH {near} a; PUBLISH news a");
+        let script = format!("EVAL return(redis.call('INCR',KEYS[1])) 1 {{{near}}}d");
+        let later = format!("HSET {{{near}}}c f v; LPUSH {near} a; {script}; PUBLISH news a");
+        let commands = format!("{before}HSET {far} f v; {later}");
         // The leader stays unreachable until the coordinator gives up.
         (0..3).for_each(|node| cluster.cut(other, node, 600));
         let found = pipeline(&mut cluster, client, &commands);
         assert!(found[2 * pairs..].iter().all(is_refusal), "{found:?}");
         cluster.run_until(3_000, |_| false);
-        assert_eq!(pipeline(&mut cluster, client, &commands)[2 * pairs..], [1, 1, 0].map(Value::Int));
+        assert_eq!(pipeline(&mut cluster, client, &commands)[2 * pairs..], [1, 1, 1, 1, 0].map(Value::Int));
     }
+}
+
+/// T15: the scripts run on the core that leads their key, which cannot see the connection.
+#[test]
+fn later_scripts_are_refused_after_a_failed_one_on_any_core() {
+    for core in 0..2 {
+        let mut cluster = start(707, 2, 6);
+        cluster.run_until(2 * MILLIS, |_| false);
+        let other = if groups(&mut cluster, 1).leads(pinion_shard::CLOCK_GROUP).is_some() { 2 } else { 1 };
+        let [near, far] = [0, other].map(|node| keys_led(&mut cluster, node).remove(0));
+        let (client, increment) = (cluster.connect(0, core), "EVAL return(redis.call('INCR',KEYS[1])) 1");
+        pipeline(&mut cluster, client, &format!("CONFIG SET request-timeout 50; {increment} {near}"));
+        cluster.cut(0, other, 600);
+        cluster.reset(other);
+        cluster.run_until(10, |_| false);
+        (0..3).for_each(|node| cluster.cut(other, node, 600));
+        let found = pipeline(
+            &mut cluster,
+            client,
+            &[&near, &far, &near].map(|key| format!("{increment} {key}")).join("; "),
+        );
+        assert!(found[1..].iter().all(is_refusal), "{found:?}");
+    }
+}
+
+/// Only the server can report an outage. The text of a script's own error means nothing.
+#[test]
+fn an_error_of_a_script_does_not_stop_its_pipeline() {
+    let (mut cluster, client, ..) = scene(708);
+    let found = pipeline(&mut cluster, client, "EVAL return(redis.error_reply('UNKNOWN\\32job')) 0; INCR a");
+    assert_eq!(found, [Value::Error("UNKNOWN job".into()), Value::Int(1)]);
 }
 
 #[test]
@@ -220,6 +258,7 @@ fn reads_do_not_go_back_when_only_the_first_is_retried() {
 #[test]
 fn a_bulk_load_returns_to_the_plain_path() {
     let (mut cluster, client, ..) = scene(703);
+    pipeline(&mut cluster, client, "PINION ORDER RELAXED");
     let found = pipeline(
         &mut cluster,
         client,
@@ -240,13 +279,10 @@ fn bugs_in_the_order_are_caught() {
         "retried-read-overtaken",
         &["nodes::order::reads_do_not_go_back_when_only_the_first_is_retried"],
     );
+    assert_caught("order-ignored", &["nodes::order::a_command_follows_the_earlier_writes_of_its_pipeline"]);
     assert_caught(
-        "announcement-overtakes",
-        &["nodes::order::an_announcement_follows_the_earlier_writes_of_its_pipeline"],
-    );
-    assert_caught(
-        "failed-write-announced",
-        &["nodes::order::an_announcement_is_refused_after_a_failed_write_until_the_pipeline_ends"],
+        "failed-write-ignored",
+        &["nodes::order::later_writes_are_refused_after_a_failed_write_until_the_pipeline_ends"],
     );
 }
 

@@ -162,3 +162,11 @@ fn lettuce_gets_three_lines_for_each_of_1024_nodes() {
     }
     assert_eq!(replicas_of(&lines, 1_023), [1_023; 2], "no other node has all its slots");
 }
+
+#[test]
+fn a_read_replica_serves_a_long_pipeline_after_readonly() {
+    let mut scene = start_with_read_replica(574);
+    let reads: Vec<String> = (0..30).map(|number| format!("GET key:{number}")).collect();
+    let replies = scene.ask(READER, &format!("PINION ORDER STRICT, READONLY, {}", reads.join(", ")));
+    assert_eq!(replies, format!("+OK +OK{}", " v".repeat(30)));
+}

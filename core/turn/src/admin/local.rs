@@ -112,7 +112,7 @@ impl<O: Owner> Context<'_, O> {
         if local == Local::Reset {
             self.connections.end_subscriptions(conn);
             self.connections.end_tracking(conn);
-            self.connections.router.conns.get_mut(conn).into_iter().for_each(|it| it.order = None);
+            self.connections.router.conns.get_mut(conn).into_iter().for_each(|it| it.order.is_strict = None);
         }
         let mut reply = std::mem::take(&mut self.state.reply);
         reply.clear();

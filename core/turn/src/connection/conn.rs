@@ -182,6 +182,8 @@ pub struct Connection {
     pub(crate) takes: takes::Takes,
     /// When its client last took something, began to be owed something, or was suspected to take nothing.
     pub taken_at: Mono,
+    /// When the host last checked whether its client reads.
+    pub(crate) probed_at: Mono,
     /// How far it has come.
     pub phase: Phase,
     /// Whether the host was asked to stop receiving.
@@ -223,8 +225,8 @@ pub struct Connection {
     pub(crate) lease_deadline: Option<Mono>,
     /// Whether its client has gone, while commands that it had sent still run.
     pub(crate) is_lost: bool,
-    /// The order of its pipeline across groups.
-    pub(crate) order: Option<Box<order::Order>>,
+    /// The order of its pipeline.
+    pub(crate) order: order::Order,
     /// Its subscriptions, if it has any.
     pub(crate) subscribed: Option<Box<super::subscriptions::Subscribed>>,
 }
@@ -290,6 +292,7 @@ impl Connection {
             collection_bytes: None,
             takes: takes::Takes::default(),
             taken_at: Mono::default(),
+            probed_at: Mono::default(),
             phase: Phase::Open,
             paused: false,
             above_soft_since: None,
@@ -311,7 +314,7 @@ impl Connection {
             fence: None,
             lease_deadline: None,
             is_lost: false,
-            order: None,
+            order: order::Order::default(),
             subscribed: None,
         }
     }
@@ -361,6 +364,13 @@ impl Connection {
     /// Whether it waits for a client that has gone to take replies.
     pub(crate) fn is_lost_and_full(&self, crowded: bool) -> bool {
         self.is_lost && self.ring.is_empty() && !self.may_resume(crowded)
+    }
+
+    /// Whether its queued jobs should wait until its client has read more.
+    pub(crate) fn has_much_unread(&self) -> bool {
+        self.unsent_bytes + self.out.len() - self.excused_bytes >= UNSENT_BYTES_MAX
+            && !self.is_lost
+            && !self.is_gone()
     }
 
     /// Whether its client has yet to show that it reads.

@@ -129,7 +129,7 @@ impl Connections {
     /// would have in Redis. Some producers close without reading any reply.
     pub fn lose_client(&mut self, conn: ConnId) {
         let holds_commands = |it: &&mut Connection| {
-            it.phase == Phase::Open && it.stalled && it.halt.is_none() && (it.barrier || it.order.is_some())
+            it.phase == Phase::Open && it.stalled && it.halt.is_none() && (it.barrier || it.order.is_active())
         };
         let Some(connection) = self.router.conns.get_mut(conn).filter(holds_commands) else {
             return self.break_off(conn);

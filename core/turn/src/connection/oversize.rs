@@ -14,7 +14,7 @@ use pinion_wal::Mono;
 
 use super::Connections;
 use super::conn::{Connection, Phase};
-use super::settle::is_long_ago;
+use super::pressure::is_long_ago;
 
 /// A connection may always hold this much incomplete input, if there are few connections.
 pub const INPUT_FLOOR_BYTES: usize = 64 << 10;

@@ -29,7 +29,7 @@ use feed::Feed;
 use pinion_cluster::exchange::Responder;
 use pinion_cluster::exchange::flight::Flights;
 use pinion_cluster::waiter::Waiter;
-use pinion_command::budget::ledger::{Budgets, Transit};
+use pinion_command::budget::ledger::{Budgets, Transit, Urgency};
 use pinion_command::command::{CommandId, encode};
 use pinion_command::protocol::resp::Encoder;
 use pinion_host::host::outbox::LARGE_BUFFERS_MAX;
@@ -43,7 +43,7 @@ pub use record::Record;
 use record::{LastTurn, Measured, Run};
 
 use super::allowance::Allowance;
-use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch};
+use super::conn::{Connection, Conns, LONG_BYTES, Passed, Place, Sketch, order};
 use super::gathering::{Gatherings, SplitRead, Step};
 use super::parked::{Outcome, Probed};
 use super::portion::Made;
@@ -164,6 +164,8 @@ pub struct ReplyRouter {
     gathered_bytes: usize,
     send_buffers: Allowance,
     overflow: overflow::Overflow,
+    /// Whether the reply that is being delivered is the result of a script.
+    is_script_reply: bool,
     /// Connections whose reads were throttled in this turn.
     pub(super) throttled: Vec<ConnId>,
     /// For connections that are answered next.
@@ -173,7 +175,7 @@ pub struct ReplyRouter {
     /// Whether replies had used up what could be leased for them when the last turn ended.
     full: bool,
     /// Whether a reply was refused for replies that clients do not take.
-    pressed: bool,
+    pressed: Option<Urgency>,
     /// Replies to and from sibling cores that were not read yet.
     pub transit: Transit,
     /// Replies to other cores and nodes.
@@ -219,11 +221,12 @@ impl ReplyRouter {
             gathered_bytes: 0,
             send_buffers: Allowance::new(budgets.send_buffers.lease()),
             overflow: overflow::Overflow::default(),
+            is_script_reply: false,
             throttled: Vec::new(),
             buffers: Vec::new(),
             large_buffers: Vec::new(),
             full: false,
-            pressed: false,
+            pressed: None,
             transit: budgets.transit.clone(),
             responder: Responder::new(core, cores),
             feed: Feed::default(),
@@ -312,22 +315,12 @@ impl ReplyRouter {
         (self.send_buffers.lease().bytes_in_reach() / 2).saturating_sub(self.unsent_bytes)
     }
 
-    /// Notes that replies which clients do not take keep one from going on.
-    pub const fn press(&mut self) {
-        self.pressed = true;
-    }
-
     /// Whether replies of this core take from what siblings could use.
     #[must_use]
     pub const fn takes_from_siblings(&self) -> bool {
         self.send_buffers.lease().is_above_floor()
             || self.send_buffers.borrower().is_some()
             || self.overflow.is_in_use
-    }
-
-    /// Whether, since the last call, replies that clients do not take, here or on a sibling, kept others from theirs.
-    pub fn take_pressure(&mut self) -> bool {
-        self.full || std::mem::take(&mut self.pressed)
     }
 
     /// Delivers a reply, or a part of one, to its waiter.
@@ -526,12 +519,6 @@ impl ReplyRouter {
         }
     }
 
-    /// The error for a reply whose value does not fit in memory. A write has been executed by then,
-    /// so its client must not be told to try again.
-    fn dropped_value(&self, flight: u32) -> ReplyError {
-        if self.flights.get(flight).writes.is_some() { ReplyError::Unknown } else { ReplyError::Overloaded }
-    }
-
     fn note_group_answered(&mut self, gathering: u32, flight: u32) {
         let conn = self.gatherings.get_mut(gathering).conn;
         if let Some(group) = self.flights.get(flight).writes
@@ -576,16 +563,16 @@ impl ReplyRouter {
         {
             connection.write_answered(group);
         }
-        let is_admitted = match writes {
-            Some(_) => value_bytes <= SHORT_REPLY_BYTES || self.admits_write(conn, value_bytes),
-            None => self.admits(conn, value_bytes) || self.overflow_read(value_bytes),
-        };
-        if !is_admitted {
+        if writes.is_some() {
+            if value_bytes > SHORT_REPLY_BYTES {
+                self.admit_write(conn, value_bytes);
+            }
+        } else if !self.admits(conn, value_bytes) && !self.overflow_read(value_bytes) {
             self.counters.replies_refused += 1;
             if value_bytes >= LONG_BYTES {
                 self.throttle(Waiter::Conn { conn, place, command });
             }
-            let dropped = Reply::Error(self.dropped_value(flight));
+            let dropped = Reply::Error(ReplyError::Overloaded);
             return self.fill_counted(conn, place, flight, |encoder| encode(command, dropped, encoder));
         }
         self.fill_counted(conn, place, flight, encode_reply);
@@ -603,7 +590,7 @@ impl ReplyRouter {
         let Some(connection) = connection else { return self.flights.release(flight) };
         let protocol = connection.protocol();
         let before = connection.out.len() + connection.ring.early_bytes();
-        let Self { passed: left, counters, tally, buffers, large_buffers, .. } = self;
+        let Self { passed: left, counters, tally, buffers, large_buffers, is_script_reply, .. } = self;
         if connection.out.capacity() == 0 {
             let large = large_buffers.pop_if(|_| connection.ring.awaited_bytes() >= LONG_BYTES);
             connection.out = large.or_else(|| buffers.pop()).unwrap_or_else(Outbox::fresh_buffer);
@@ -620,7 +607,9 @@ impl ReplyRouter {
                 if let Some((b'-', text)) = out[at..].split_first() {
                     counters.errors += 1;
                     tally.error(text);
-                    is_outage = super::conn::order::is_outage(text);
+                    // A script can raise any text. Its commands can only be refused for lack of space.
+                    is_outage =
+                        order::is_outage(text) && (!*is_script_reply || text.starts_with(b"NOSPACE "));
                 }
             },
             |passed, sketch| left.push(Left { conn, passed, sketch }),
@@ -736,10 +725,13 @@ impl Replies for ReplyRouter {
     }
 
     fn reply_to_write(&mut self, to: ReplyTo, reply: Reply<'_>) {
+        if let Reply::Bulk(value) | Reply::Nested(value) = reply {
+            self.overflow.step_bytes += value.len();
+        }
         if to.core == self.core {
             return self.deliver(to.slot, to.index, reply);
         }
-        self.responder.reply(to, reply, self.overflow.has_given_up().then_some(&self.transit));
+        self.responder.reply(to, reply, None);
     }
 
     fn ask_to_recall(&mut self, origin: CoreId, group: pinion_shard::GroupId) -> bool {

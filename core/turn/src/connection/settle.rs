@@ -5,58 +5,12 @@ use pinion_host::{ConnId, Outbox};
 use pinion_wal::{Mono, planted};
 
 use super::Connections;
-use super::conn::{Connection, Phase};
+use super::conn::Phase;
 
-/// While replies are refused for want of memory, a client that seems to have taken nothing for so long is looked at, in
-/// milliseconds. If it has taken nothing since it was looked at before, it is closed. So is one that has not halved its
-/// [arrears](crate::connection::conn::Arrears) in that time.
-const UNTAKEN_MILLIS_MAX: u64 = 10_000;
 /// Within such spans of time a planted delay holds replies back, three in a row.
 const HELD_BACK_NANOS: u64 = 4_000_000;
-/// One such client at a time: the memory of one that was closed is free by then.
-pub const LOOK_MILLIS: u64 = 1_000;
-
-/// Whether [`UNTAKEN_MILLIS_MAX`] have passed since `time`.
-pub fn is_long_ago(time: Mono, now: Mono) -> bool {
-    now >= time.plus_millis(UNTAKEN_MILLIS_MAX)
-}
 
 impl Connections {
-    /// Closes the client that holds the most memory with replies that it does not take, if others have less for it.
-    pub fn disconnect_under_pressure(&mut self, outbox: &mut Outbox) {
-        self.reclaim_input_overdraft();
-        let now = self.now.mono;
-        if now < self.timeouts.cut_after {
-            return;
-        }
-        let pressure = &self.timeouts.pressure;
-        if self.router.take_pressure() {
-            pressure.tell(now);
-        } else if !(self.router.takes_from_siblings() && pressure.is_told(now)) {
-            return;
-        }
-        self.timeouts.cut_after = now.plus_millis(LOOK_MILLIS);
-        let is_idle = |conn: &Connection| conn.unsent_bytes > 0 && is_long_ago(conn.taken_at, now);
-        let is_behind = |conn: &Connection| {
-            conn.arrears.is_some_and(|arrears| is_long_ago(arrears.since, now))
-                && !planted::is("slow-reader-spared")
-        };
-        let suspects = self
-            .router
-            .conns
-            .iter()
-            .filter(|conn| conn.phase != Phase::Closing && (is_idle(conn) || is_behind(conn)));
-        let worst = suspects.max_by_key(|conn| conn.unsent_bytes).map(|conn| conn.id);
-        let Some(connection) = worst.and_then(|conn| self.router.conns.get_mut(conn)) else { return };
-        let conn = connection.id;
-        if is_idle(connection) {
-            connection.taken_at = now;
-            outbox.break_idle(conn);
-        } else {
-            self.cut_for_untaken(conn);
-        }
-    }
-
     /// Settles every connection to which something happened. Answers whether input waits that could be parsed at once.
     pub fn settle(&mut self, rules: &ClientRules, outbox: &mut Outbox) -> bool {
         let listed = self.router.take_listed();
@@ -138,7 +92,7 @@ impl Connections {
             self.queue(conn);
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
-        if connection.order.is_some() {
+        if connection.order.is_active() {
             connection.end_pipeline(self.now.mono);
         }
         let full = connection.must_pause(crowded);

@@ -15,14 +15,14 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use pinion_command::budget::ledger::Pressure;
+use pinion_command::budget::ledger::Urgency;
 use pinion_host::ConnId;
 use pinion_host::config::ClientRules;
 use pinion_wal::Mono;
 
 use super::Connections;
 use super::conn::{Connection, Monitoring, Phase, UNSENT_BYTES_MAX};
-use super::settle::is_long_ago;
+use super::pressure::is_long_ago;
 
 /// Looks at connections that are gone are dropped when there are so many more looks than connections.
 const STALE_LOOKS_MAX: usize = 1_024;
@@ -53,24 +53,16 @@ enum For {
 }
 
 /// When which connection is looked at.
+#[derive(Default)]
 pub struct Timeouts {
     looks: BinaryHeap<Reverse<(Mono, ConnId, For)>>,
     /// The `timeout` that the looks follow, in seconds; 0: none.
     timeout_secs: u32,
     /// Nobody is excused before.
     next_excuse: Mono,
-    /// Tells the cores of the node that reply memory is short.
-    pub pressure: Pressure,
-    /// No client is disconnected for memory pressure before this time.
-    pub cut_after: Mono,
 }
 
 impl Timeouts {
-    pub fn new(pressure: Pressure) -> Self {
-        let never = Mono::default();
-        Self { looks: BinaryHeap::new(), timeout_secs: 0, next_excuse: never, pressure, cut_after: never }
-    }
-
     /// When a connection is looked at next.
     pub fn next_look(&self) -> Option<Mono> {
         self.looks.peek().map(|Reverse((due, ..))| *due)
@@ -223,7 +215,7 @@ impl Connections {
             self.timeouts.watch(connection, now.plus_millis(DEADLOCK_MILLIS));
             // Nobody waits for ever: who holds the most is closed in time, be it this one. One that reads does not wait.
             if connection.arrears.is_none() || is_long_ago(connection.taken_at, now) {
-                self.router.press();
+                self.router.press(Urgency::Low);
             }
         } else {
             connection.excuse();

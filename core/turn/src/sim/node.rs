@@ -7,6 +7,7 @@ use std::sync::Arc;
 use pinion_cluster::cluster::Advertising;
 use pinion_cluster::cluster::peers::Neighbours;
 use pinion_command::acl::Users;
+use pinion_command::budget::ledger::{Budget, Transit};
 use pinion_command::mesh::publish::Published;
 use pinion_command::protocol::card::{Card, PROTOCOL_OF_BUS};
 use pinion_command::protocol::endpoint::{Endpoint, HostName};
@@ -72,6 +73,10 @@ pub struct NodeOptions {
     pub request_timeout_ms: u64,
     /// Its setting `reads`.
     pub reads: pinion_command::command::ReadMode,
+    /// Its setting `strict-order`.
+    pub is_order_strict: bool,
+    /// The memory of each core for replies, if it is small.
+    pub reply_bytes: Option<u64>,
     /// Its key file, if it has one.
     pub key_ring: Option<KeyRing>,
 }
@@ -110,6 +115,8 @@ impl NodeOptions {
             uses_names: false,
             request_timeout_ms: 5_000,
             reads: pinion_command::command::ReadMode::Leader,
+            is_order_strict: true,
+            reply_bytes: None,
             key_ring: None,
         }
     }
@@ -215,12 +222,8 @@ impl Node {
 }
 
 /// The settings that CONFIG SET can change on a simulated node, with their defaults.
-const LIVE_SETTINGS: [(&str, &str); 4] = [
-    ("strict-order", "no"),
-    ("notify-keyspace-events", ""),
-    ("timeout", "0"),
-    ("tracking-table-max-keys", "1000000"),
-];
+const LIVE_SETTINGS: [(&str, &str); 3] =
+    [("notify-keyspace-events", ""), ("timeout", "0"), ("tracking-table-max-keys", "1000000")];
 
 type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
 
@@ -235,6 +238,11 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     settings.users = Published::new(Users::new(options.password.as_deref()));
     settings.debug = options.debug;
     settings.keys = keys;
+    if let Some(bytes) = options.reply_bytes {
+        settings.budgets.send_buffers = Budget::fixed(bytes).with_overdraft();
+        settings.budgets.transit = Transit::new(bytes);
+    }
+    let order = ("strict-order".to_owned(), if options.is_order_strict { "yes" } else { "no" }.to_owned());
     let timeout = ("request-timeout".to_owned(), options.request_timeout_ms.to_string());
     let shown = LIVE_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let spreads_leaderships = options.shard.spreads_leaderships;
@@ -242,10 +250,11 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
         spreads_leaderships,
         request_timeout_ms: options.request_timeout_ms,
         reads: options.reads,
+        is_order_strict: options.is_order_strict,
         disk_bytes_per_second: options.rows.disk_bytes_per_second,
         shown: shown
             .into_iter()
-            .chain([timeout, ("reads".to_owned(), options.reads.to_string())])
+            .chain([order, timeout, ("reads".to_owned(), options.reads.to_string())])
             .collect_tree(),
         ..Live::default()
     });

@@ -1,7 +1,7 @@
 //! Passes commands with keys in several groups to the coordinator, and connects it to the exchange.
 
 use pinion_cluster::cluster::owner::Owner;
-use pinion_cluster::coordinator::{Finished, Job, Rules};
+use pinion_cluster::coordinator::{Finished, Job, Position, Rules};
 use pinion_cluster::waiter::Waiter;
 use pinion_command::command::transaction::Transaction;
 use pinion_command::command::{
@@ -19,12 +19,16 @@ use pinion_wal::task::Class;
 
 use super::transaction::is_queued;
 use super::{Core, TASK_MICROS};
-use crate::connection::conn::{After, Fence};
+use crate::connection::conn::{After, Connection, Fence};
 use crate::connection::gathering::SplitRead;
 use crate::connection::{DueAttempt, Flow};
 
 /// The most round trips to the groups of this core that the coordinator makes in one turn.
 const ROUNDS_MAX: usize = 256;
+/// The outstanding replies of a connection, beyond which it adds no job.
+const PIPELINED_JOBS_MAX: usize = 512;
+/// The queued bytes of a core, beyond which no pipeline adds a job. Small memory budgets lower it.
+const PIPELINED_BYTES_MAX: usize = 16 << 20;
 
 const ISOLATED: CommandError<'static> =
     CommandError::Text("TRYAGAIN this node cannot reach a majority of the cluster: try another node");
@@ -69,7 +73,8 @@ impl<O: Owner> Core<O> {
     fn repeat_split_reads(&mut self) {
         for (conn, waiter, read) in std::mem::take(&mut self.connections.router.outdated_reads) {
             let keyspace = Keyspace::of_database(read.database);
-            self.start_job(conn, Job::of_operation(&self.coordinator.link, keyspace, read.operation), waiter);
+            let job = Job::of_operation(&self.coordinator.link, keyspace, read.operation);
+            self.start_job(conn, job, waiter, Position::Unordered);
         }
     }
 
@@ -100,7 +105,7 @@ impl<O: Owner> Core<O> {
         let flow = self.coordinate(conn, command, |core| core.job_of(conn, operation));
         // The rest of a long pipeline then runs as jobs too, so that it does not wait for a sync at every copy.
         if let Some(connection) = self.connections.router.conns.get_mut(conn).filter(|_| flow == Flow::Wait) {
-            connection.order.get_or_insert_default().has_waited = true;
+            connection.order.has_waited = true;
         }
         flow
     }
@@ -117,7 +122,7 @@ impl<O: Owner> Core<O> {
         let connection = self.connections.router.conns.get_mut(conn)?;
         connection.fence = Some(Fence::default());
         // The rest of a long pipeline runs as jobs, so that it does not wait for a sync at every attempt.
-        connection.order.get_or_insert_default().has_waited = true;
+        connection.order.has_waited = true;
         Some(attempt)
     }
 
@@ -128,8 +133,8 @@ impl<O: Owner> Core<O> {
             (Action::Transaction(TransactionAsk::Multi), _) => true,
             (Action::Transaction(TransactionAsk::Exec), Some(open)) => self.runs_as_job(conn, open),
             (_, Some(_)) => is_queued(action),
-            (Action::Local(_), _) => self.is_batching(conn),
-            _ if super::order::may_batch(action) && self.is_batching(conn) => true,
+            (Action::Local(_), _) => super::order::is_private(action) && self.is_batching(conn),
+            _ if self.joins_batch(conn, action) => true,
             _ if self.is_copy(action) => true,
             (Action::Script(ask), _) => !matches!(ask, ScriptAsk::Kill { .. }),
             (Action::Keyed(keyed), _) => {
@@ -149,7 +154,14 @@ impl<O: Owner> Core<O> {
     pub(super) fn must_delay_job(&self, conn: ConnId) -> bool {
         let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
         let follows_jobs = connection.fence.as_ref().is_some_and(|fence| fence.admits_jobs);
-        !connection.ring.is_empty() && (!follows_jobs || self.coordinator.is_full())
+        let may_follow =
+            follows_jobs && connection.ring.len() < PIPELINED_JOBS_MAX && self.has_room_for_pipelines();
+        !connection.ring.is_empty() && !may_follow
+    }
+
+    /// Pipelines get only a part of the coordinator's queue. The rest is for commands that can only run as jobs.
+    pub(super) fn has_room_for_pipelines(&self) -> bool {
+        self.coordinator.queued_bytes() < self.connections.window_bytes_max().min(PIPELINED_BYTES_MAX)
     }
 
     /// Answers the current command with an error if no job can begin. Returns whether it did.
@@ -197,7 +209,13 @@ impl<O: Owner> Core<O> {
     /// Queues a job. Until it is answered, only further jobs of its connection may begin.
     pub(super) fn submit_job(&mut self, conn: ConnId, job: Job, waiter: Waiter) {
         self.connections.portion().take_unpacked(job.bytes);
-        let flight = self.start_job(conn, job, waiter);
+        let position = match self.connections.router.conns.get(conn) {
+            Some(connection) if !connection.session.peer.is_gateway() => {
+                Position::of(connection.ring.len() == 1)
+            }
+            _ => Position::Unordered,
+        };
+        let flight = self.start_job(conn, job, waiter, position);
         let router = &mut self.connections.router;
         let writes = router.flights.get(flight).writes;
         router.counters.writes += u64::from(writes.is_some());
@@ -211,7 +229,7 @@ impl<O: Owner> Core<O> {
     }
 
     /// Passes a job to the coordinator, and returns its flight.
-    pub(super) fn start_job(&mut self, conn: ConnId, job: Job, waiter: Waiter) -> u32 {
+    pub(super) fn start_job(&mut self, conn: ConnId, job: Job, waiter: Waiter, position: Position) -> u32 {
         let router = &mut self.connections.router;
         // The jobs of a pipeline share a flight, so that their latencies are recorded together.
         let flight = match self.job_flight {
@@ -224,7 +242,12 @@ impl<O: Owner> Core<O> {
         if let Some(connection) = router.conns.get_mut(conn).filter(|_| !job.is_shared) {
             connection.lanes = u64::MAX;
         }
-        self.coordinator.submit(job, conn, ReplyTo { core: self.settings.core, slot: flight, index });
+        self.coordinator.submit(
+            job,
+            conn,
+            ReplyTo { core: self.settings.core, slot: flight, index },
+            position,
+        );
         flight
     }
 
@@ -238,7 +261,7 @@ impl<O: Owner> Core<O> {
                 operation,
                 is_cancelled,
             );
-            self.start_job(conn, job, waiter);
+            self.start_job(conn, job, waiter, Position::Unordered);
         }
     }
 
@@ -324,7 +347,11 @@ impl<O: Owner> Core<O> {
             let router = &mut self.connections.router;
             router.coordinated.drain(..).for_each(|(ticket, reply)| link.answer(ticket, reply));
             if router.may_execute() {
-                self.coordinator.start_batches(rules, router.must_reads_wait());
+                let has_much_unread = |(core, conn)| {
+                    core == self.settings.core
+                        && router.conns.get(conn).is_some_and(Connection::has_much_unread)
+                };
+                self.coordinator.start_batches(rules, router.must_reads_wait(), &has_much_unread);
             }
             self.tasks.run(Class::Client, TASK_MICROS);
             let finished = self.coordinator.finish_batches(router.must_reads_wait(), &mut router.counters);

@@ -10,8 +10,8 @@ use pinion_cluster::coordinator::Job;
 use pinion_command::acl::Denied;
 use pinion_command::command::transaction::Transaction;
 use pinion_command::command::{
-    Action, BetweenDatabases, Blocking, ClientAsk, CommandError, CommandId, Databases, Kind, Label, Report,
-    Restore, Span, answer_module, lookup, resolve, scan_pattern,
+    Action, BetweenDatabases, Blocking, ClientAsk, CommandError, CommandId, Databases, Kind, Label, Restore,
+    Span, answer_module, lookup, resolve, scan_pattern,
 };
 use pinion_command::protocol::resp::Request;
 use pinion_host::ConnId;
@@ -22,8 +22,8 @@ use pinion_shard::{Command, Key, Read, Slot, TypeFilter};
 
 use super::Core;
 use super::transaction::{fails_at_exec, is_queued};
-use crate::connection::conn::Connection;
 use crate::connection::conn::takes::is_take;
+use crate::connection::conn::{Connection, Fence};
 use crate::connection::gathering::ScanQuery;
 use crate::connection::intake::Server;
 use crate::connection::{Connections, Flow, Sender};
@@ -160,9 +160,10 @@ impl<O: Owner> Core<O> {
     fn may_pass_fence(&mut self, conn: ConnId, request: Request<'_>) -> bool {
         self.connections.router.conns.get_mut(conn).is_some_and(Connection::pass_fence)
             || self.connections.router.conns.get(conn).is_some_and(|connection| {
-                let Some(fence) =
-                    connection.fence.as_ref().filter(|it| it.admits_jobs || it.shipped.is_some())
-                else {
+                // Without space, a script reports a refused write as its result, and the next job must see that.
+                let admits =
+                    |it: &&Fence| (it.admits_jobs || it.shipped.is_some()) && !self.account.out_of_space;
+                let Some(fence) = connection.fence.as_ref().filter(admits) else {
                     return false;
                 };
                 self.resolve(connection, request).is_ok_and(|(_, action)| match fence.shipped {
@@ -333,9 +334,6 @@ impl<O: Owner> Core<O> {
             self.queue(conn, command, Some(&action), &request);
             return Flow::Next;
         }
-        let may_need_order = connection.order.is_some()
-            || (!connection.ring.is_empty()
-                && (self.connections.is_strict || super::order::may_announce(&action)));
         // SELECT itself succeeds. Some clients would otherwise go on in database 0.
         if connection.session.client.database != 0
             && (command.spec().kind() != Kind::Local || matches!(action, Action::Operation(_)))
@@ -346,7 +344,7 @@ impl<O: Owner> Core<O> {
         }
         let flow = if is_take(command, &action) && !self.connections.router.may_take(conn) {
             Flow::Wait
-        } else if may_need_order && let Some(flow) = self.keep_order(conn, command, &action, &request) {
+        } else if let Some(flow) = self.keep_order(conn, command, &action, &request) {
             flow
         } else {
             self.act(conn, command, action, request)
@@ -468,12 +466,6 @@ impl<O: Owner> Core<O> {
             Action::Clients(ClientAsk::Monitor) if self.connections.is_owed(conn) => return Flow::Wait,
             Action::Clients(ask) => self.admin().clients(conn, command, ask, request),
             Action::Local(local) => return self.admin().local(conn, command, local, request),
-            // Its key counts must include the connection's earlier writes.
-            Action::Report(Report::Info)
-                if self.connections.router.conns.get(conn).is_some_and(Connection::awaits_writes) =>
-            {
-                return Flow::Wait;
-            }
             Action::Report(report) => self.admin().report(conn, command, report, request),
             Action::Operation(_) if command == DUMP && self.admin().has_only_strings() => {
                 return self.act(

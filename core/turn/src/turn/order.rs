@@ -1,37 +1,36 @@
-//! Orders the pipelined commands of a connection across groups.
+//! Makes the pipelined commands of a connection take effect in the order sent.
 //!
-//! An *announcement* is a command by which applications tell others about what they have stored. It takes
-//! effect after the connection's earlier writes with other command names, and is refused if one of them has
-//! failed. In strict mode, every command takes effect after all earlier ones.
+//! A command waits until all earlier ones are answered, unless they belong to its [`Run`]. In a long pipeline,
+//! that would cost a sync per command. So the rest of it runs as jobs of the coordinator, which keeps their
+//! order and commits hundreds at once.
 //!
-//! Such a command waits for the earlier replies. In a long pipeline, that would cost a sync per command. So
-//! the rest of it runs as jobs of the coordinator, which keeps their order and commits hundreds at once.
+//! After a write has failed, the later writes, scripts and messages of its pipeline are refused. The
+//! coordinator does the same for the jobs that it has queued.
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::LazyLock;
 
 use pinion_cluster::cluster::owner::Owner;
-use pinion_cluster::coordinator::{Job, Program, Run};
+use pinion_cluster::coordinator::{self, Job, Program};
 use pinion_command::command::transaction::{ReplyPlan, Transaction};
 use pinion_command::command::{
-    Action, COUNT, CommandError, CommandId, Label, PubSubAsk, Span, TABLE, TransactionAsk, lookup,
+    Action, COUNT, CommandError, CommandId, KeyedKind, Local, PubSubAsk, ReadMode, Restore, ScriptAsk, Span,
+    TABLE, TransactionAsk, lookup,
 };
 use pinion_command::protocol::resp::Request;
 use pinion_host::ConnId;
-use pinion_shard::operation::keyspace::{Query, Write};
+use pinion_shard::operation::keyspace::{Query, RestoreString, Write};
 use pinion_shard::operation::{Encode, OperationBuf};
 use pinion_shard::part::Part;
-use pinion_shard::transaction::{Abort, Footprint, Link, Session};
-use pinion_shard::{Command, Read, ReplyError};
+use pinion_shard::transaction::{Footprint, Link, Session};
+use pinion_shard::{Command, Read};
 use pinion_wal::planted;
 
 use super::Core;
 use super::retry::{Access, access_of};
-use super::transaction::EXEC;
 use crate::connection::Flow;
-use crate::connection::conn::Way;
-use crate::connection::conn::order::{EARLIER_WRITE_FAILED, FailedWrites, may_write};
+use crate::connection::conn::order::{EARLIER_WRITE_FAILED, FailedWrites, Run, may_write};
+use crate::connection::conn::{Connection, Way};
 
 /// A pipeline returns to the plain path after this many commands that need no order. A bulk load that follows
 /// another write thus keeps its rate.
@@ -47,39 +46,37 @@ const PAYLOAD_GROWTH: usize = 256;
 /// About the bytes that RESP adds to an argument.
 const FRAMING_BYTES: usize = 8;
 
-/// The job of an announcement. That of a PUBLISH only holds its place among the others.
-struct Announcement {
-    label: Label,
-    failed: Rc<Cell<FailedWrites>>,
-    write: Option<Rc<dyn Program>>,
-}
+/// The job of a PUBLISH. It only holds the place of the message among the other jobs.
+struct Placeholder;
 
-impl Program for Announcement {
-    fn run<'a>(&'a self, session: &'a mut Session, link: &'a Link) -> Run<'a> {
-        Box::pin(async move {
-            match &self.write {
-                _ if is_refused(&self.failed, self.label) => Err(Abort::Refused(ReplyError::TryAgain)),
-                Some(write) => write.run(session, link).await,
-                None => {
-                    let mut no_replies = Vec::new();
-                    Part::Array(0).put(&mut no_replies);
-                    Ok(no_replies)
-                }
-            }
-        })
+impl Program for Placeholder {
+    fn run<'a>(&'a self, _: &'a mut Session, _: &'a Link) -> coordinator::Run<'a> {
+        let mut no_replies = Vec::new();
+        Part::Array(0).put(&mut no_replies);
+        Box::pin(std::future::ready(Ok(no_replies)))
     }
 }
 
-fn is_refused(failed: &Cell<FailedWrites>, announcement: Label) -> bool {
-    failed.get().include_other_than(announcement) && !planted::is("failed-write-announced")
+/// Whether the work of a write on a collection can far exceed the size of its request. Such writes are never
+/// relaxed, because other clients would wait in the log for all of them. The coordinator lets clients take turns.
+#[inline]
+fn is_costly(command: CommandId) -> bool {
+    static BY_COMMAND: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
+        let cheap = ["rpoplpush", "lmove", "geoadd", "restore", "restore-asking"];
+        TABLE.each_ref().map(|it| it.has_flag("write") && !it.has_flag("fast") && !cheap.contains(&it.name))
+    });
+    BY_COMMAND[command.index()]
 }
 
-fn announces(command: CommandId) -> bool {
-    static BY_COMMAND: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
-        let names = ["publish", "spublish", "lpush", "rpush", "lpushx", "rpushx", "xadd", "zadd"];
-        TABLE.each_ref().map(|spec| names.contains(&spec.name))
-    });
-    BY_COMMAND[command.index()] && !planted::is("announcement-overtakes")
+/// Whether a command concerns only its own connection, so that it need not wait for earlier ones.
+#[inline]
+pub(super) const fn is_private(action: &Action<'_>) -> bool {
+    match action {
+        Action::Local(local) => !matches!(local, Local::ConfigSet | Local::Shutdown),
+        Action::Transaction(ask) => !matches!(ask, TransactionAsk::Exec | TransactionAsk::Watch),
+        Action::Reads(_) => true,
+        _ => false,
+    }
 }
 
 /// Whether a command may write far more than its arguments.
@@ -89,25 +86,22 @@ fn copies(command: CommandId) -> bool {
     (name.ends_with("store") || others.contains(&name)) && !planted::is("copying-block-batched")
 }
 
-/// Whether an action can be an announcement. Plain reads and writes need no further look.
-#[inline]
-pub(super) const fn may_announce(action: &Action<'_>) -> bool {
-    matches!(action, Action::Operation(_) | Action::PubSub(_) | Action::Transaction(_))
-}
-
-fn block_announces(block: &Transaction) -> bool {
-    block.requests().any(|request| lookup(request.name()).is_some_and(announces))
-}
-
 /// Whether [`Core::batch`] takes an action.
-pub(super) const fn may_batch(action: &Action<'_>) -> bool {
-    use Action::{BitField, Keyed, Operation, PubSub, Read, Write};
+const fn may_batch(action: &Action<'_>) -> bool {
+    use Action::{BitField, Keyed, Operation, PubSub, Read, Restore, Write};
     matches!(
         action,
-        Write(_) | Read(_) | Keyed(_) | BitField(_) | Operation(_) | PubSub(PubSubAsk::Publish(_))
+        Write(_)
+            | Read(_)
+            | Keyed(_)
+            | BitField(_)
+            | Restore(_)
+            | Operation(_)
+            | PubSub(PubSubAsk::Publish(_))
     )
 }
 
+/// `None` for a RESTORE whose payload is invalid.
 fn operation_of(action: &Action<'_>) -> Option<OperationBuf> {
     match action {
         Action::Write(command) => Some(Write { command: *command }.encode()),
@@ -121,6 +115,10 @@ fn operation_of(action: &Action<'_>) -> Option<OperationBuf> {
             })
         }
         Action::Keyed(keyed) => Some(keyed.operation()),
+        Action::Restore(restore @ Restore { key, when, expire, .. }) => {
+            let (key, value, when, expire) = (*key, &restore.value().ok()?, *when, *expire);
+            Some(RestoreString { command: Command::Set { key, value, when, expire, get: false } }.encode())
+        }
         Action::Operation(operation) => Some(operation.clone()),
         _ => None,
     }
@@ -135,6 +133,7 @@ fn written_bytes(command: CommandId, request: &Request<'_>) -> usize {
     let count = || str::from_utf8(request.get(request.len() - 1)?).ok()?.parse::<u32>().ok();
     let rows = match command.spec().name {
         _ if planted::is("long-request-batched") => return 0,
+        "bitop" => return usize::MAX,
         "restore" => return request_bytes(request) * PAYLOAD_GROWTH,
         name if request.len() > 2 && name.contains("pop") => count().unwrap_or(1) as usize,
         _ => request.len(),
@@ -143,8 +142,38 @@ fn written_bytes(command: CommandId, request: &Request<'_>) -> usize {
 }
 
 impl<O: Owner> Core<O> {
-    /// Delays, refuses or batches a command. Returns `None` if it may take its usual path.
-    #[inline(never)]
+    /// The run of a command that is not [private](is_private).
+    #[inline(always)]
+    fn run_of(&self, connection: &Connection, command: CommandId, action: &Action<'_>) -> Run {
+        let is_plain = match action {
+            Action::Write(_) | Action::Read(_) | Action::BitField(_) | Action::Restore(_) => true,
+            Action::Operation(_) => !is_costly(command),
+            Action::Keyed(keyed) => keyed.kind.splits() || keyed.kind == KeyedKind::MSet,
+            Action::PubSub(PubSubAsk::Publish(_)) => return Run::Messages,
+            Action::Records(_) => return Run::Gateway,
+            _ if access_of(action) == Access::Nothing => return Run::Admin,
+            _ => false,
+        };
+        if !is_plain {
+            Run::Alone
+        } else if self.reads_from_replicas(connection, action) {
+            Run::ReplicaReads
+        } else if connection.order.is_strict.unwrap_or(self.live.is_order_strict) {
+            Run::Alone
+        } else {
+            Run::Relaxed(connection.session.last)
+        }
+    }
+
+    #[inline]
+    fn reads_from_replicas(&self, connection: &Connection, action: &Action<'_>) -> bool {
+        self.cluster.peering.is_some()
+            && connection.session.client.reads.unwrap_or(self.live.reads) != ReadMode::Leader
+            && access_of(action) == Access::Reads
+    }
+
+    /// Delays, refuses or batches the command that is beginning. Returns `None` if it may take its usual path.
+    #[inline(always)]
     pub(super) fn keep_order(
         &mut self,
         conn: ConnId,
@@ -152,75 +181,105 @@ impl<O: Owner> Core<O> {
         action: &Action<'_>,
         request: &Request<'_>,
     ) -> Option<Flow> {
-        let (label, is_exec) =
-            (Label::of_command(command), matches!(action, Action::Transaction(TransactionAsk::Exec)));
-        let block = if is_exec { self.connections.transaction(conn) } else { None };
-        let is_announcement = announces(command) || block.is_some_and(block_announces);
-        // The requests on a gateway's connection come from different clients.
-        let mut is_strict = self.connections.is_strict && !matches!(action, Action::Records(_));
-        let held_bytes = self.connections.parsed_bytes();
-        let connection = self.connections.router.conns.get_mut(conn)?;
-        if connection.order.is_none() && !is_strict && !is_announcement {
+        let connection = self.connections.router.conns.get(conn).filter(|_| !is_private(action))?;
+        let (run, order) = (self.run_of(connection, command, action), &connection.order);
+        let mut flow = None;
+        if order.is_active() || !(connection.ring.is_empty() || order.continues(run)) {
+            flow = self.join_pipeline(conn, command, run, action, request);
+        } else if order.run == run {
             return None;
         }
-        if let Some(order) = &mut connection.order {
-            is_strict = order.is_strict.unwrap_or(is_strict);
-            if std::mem::take(&mut order.has_waited) {
-                let bytes = request_bytes(request);
-                let is_long = held_bytes > (LONG_COMMANDS * bytes).min(bytes + LONG_BYTES);
-                order.batch_credit = if is_long { BATCH_CREDIT } else { 0 };
-            }
-            if order.batch_credit > 0 && written_bytes(command, request) > BATCHED_BYTES_MAX {
-                order.batch_credit = 0;
-                if !connection.ring.is_empty() {
-                    return Some(Flow::Wait);
-                }
-            }
-            if is_announcement && is_refused(&order.failed, label) {
-                if is_exec {
-                    self.connections.take_transaction(conn);
-                }
-                self.connections.refuse(conn, &CommandError::Text(EARLIER_WRITE_FAILED));
-                return Some(Flow::Next);
+        if flow.is_none() {
+            self.connections.router.conns.get_mut(conn)?.order.run = run;
+        }
+        flow
+    }
+
+    #[inline(never)]
+    fn join_pipeline(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        run: Run,
+        action: &Action<'_>,
+        request: &Request<'_>,
+    ) -> Option<Flow> {
+        let is_exec = matches!(action, Action::Transaction(TransactionAsk::Exec));
+        if self.refuse_after_failure(conn, run, action) {
+            return Some(Flow::Next);
+        }
+        let (held_bytes, has_room) = (self.connections.parsed_bytes(), self.has_room_for_pipelines());
+        let connection = self.connections.router.conns.get_mut(conn)?;
+        let (order, is_owed) = (&mut connection.order, !connection.ring.is_empty());
+        if std::mem::take(&mut order.has_waited) {
+            let bytes = request_bytes(request);
+            let is_long = held_bytes > (LONG_COMMANDS * bytes).min(bytes + LONG_BYTES);
+            order.batch_credit = if is_long { BATCH_CREDIT } else { 0 };
+        }
+        if order.batch_credit > 0 && (!has_room || written_bytes(command, request) > BATCHED_BYTES_MAX) {
+            order.batch_credit = 0;
+            if is_owed {
+                order.has_waited = !has_room;
+                return Some(Flow::Wait);
             }
         }
         let is_block_job =
             is_exec && self.connections.transaction(conn).is_some_and(|it| self.is_batched_block(conn, it));
-        if is_block_job || (may_batch(action) && self.is_batching(conn)) {
+        if is_block_job || self.joins_batch(conn, action) {
             if self.must_delay_job(conn) {
                 return Some(Flow::Wait);
             }
-            let is_copy = self.is_copy(action)
-                || matches!(action, Action::Operation(it) if it.as_operation().can_run_in_steps() && !it.as_operation().removes_range());
-            let order = self.connections.router.conns.get_mut(conn)?.order.as_mut()?;
-            let needs_order = is_strict || is_copy || (is_announcement && order.last_write != Some(label));
-            // The handler of EXEC must still find credit.
+            let is_copy = self.is_copy(action);
+            let order = &mut self.connections.router.conns.get_mut(conn)?.order;
             order.batch_credit =
-                if needs_order { BATCH_CREDIT } else { (order.batch_credit - 1).max(is_exec.into()) };
-            if access_of(action) != Access::Reads {
-                order.last_write = Some(label);
-            }
-            return (!is_exec).then(|| self.batch(conn, command, action, request));
+                if order.continues(run) && !is_copy { order.batch_credit - 1 } else { BATCH_CREDIT };
+            order.run = run;
+            return if is_exec { None } else { self.batch(conn, command, action, request) };
         }
-        let connection = self.connections.router.conns.get(conn)?;
+        let connection = self.connections.router.conns.get_mut(conn)?;
         // A command that has passed a fence follows jobs as a job.
-        let must_wait = if is_strict && connection.fence.is_none() {
-            !connection.ring.is_empty() && (is_announcement || access_of(action) != Access::Nothing)
-        } else {
-            // An earlier announcement of the same name has already waited for all before it.
-            let mut earlier = connection.ring.awaited_labels().rev().take_while(|it| is_exec || *it != label);
-            is_announcement && earlier.any(|it| it != label && may_write(it))
-        };
-        let connection = self.connections.router.conns.get_mut(conn).filter(|_| must_wait)?;
-        connection.order.get_or_insert_default().has_waited = true;
+        let may_begin = !is_owed || connection.fence.is_some() || connection.order.continues(run);
+        if may_begin || planted::is("order-ignored") {
+            return None;
+        }
+        connection.order.has_waited = true;
         Some(Flow::Wait)
+    }
+
+    /// Refuses a write, script or message that follows a failed write. Returns whether it did.
+    fn refuse_after_failure(&mut self, conn: ConnId, run: Run, action: &Action<'_>) -> bool {
+        let Some(connection) = self.connections.router.conns.get(conn) else { return false };
+        let is_refused = connection.order.is_broken_for(run)
+            && match action {
+                // An EXEC without a valid block fails by itself.
+                Action::Transaction(TransactionAsk::Exec) => {
+                    self.connections.transaction(conn).is_some_and(|it| it.is_open() && !it.is_aborted())
+                }
+                Action::Script(ScriptAsk::Run { .. }) => true,
+                _ => run == Run::Messages || may_write(connection.session.last),
+            };
+        if is_refused {
+            if matches!(action, Action::Transaction(_)) {
+                self.connections.take_transaction(conn);
+            }
+            self.connections.refuse(conn, &CommandError::Text(EARLIER_WRITE_FAILED));
+        }
+        is_refused
     }
 
     /// Whether the pipeline of a connection runs as jobs.
     pub(super) fn is_batching(&self, conn: ConnId) -> bool {
-        let order = self.connections.router.conns.get(conn).and_then(|it| it.order.as_ref());
-        order.is_some_and(|it| it.batch_credit > 0 && it.failed.get() == FailedWrites::None)
+        let order = self.connections.router.conns.get(conn).map(|it| &it.order);
+        order.is_some_and(|it| it.batch_credit > 0 && it.failed == FailedWrites::None)
             && self.has_operations()
+            && !self.account.out_of_space
+    }
+
+    /// Whether a command becomes one of those jobs. A job reads at the leaders, so replica reads stay out.
+    pub(super) fn joins_batch(&self, conn: ConnId, action: &Action<'_>) -> bool {
+        may_batch(action)
+            && self.is_batching(conn)
+            && !self.connections.router.conns.get(conn).is_some_and(|it| self.reads_from_replicas(it, action))
     }
 
     /// Whether a block of one group joins those jobs. One that publishes may have no keys, and would overtake them.
@@ -240,49 +299,33 @@ impl<O: Owner> Core<O> {
         self.needs_coordinator(block) || self.is_batched_block(conn, block)
     }
 
-    /// Makes the job of a batched block fail after a failed write, if the block announces something.
-    pub(super) fn guard_block(&self, conn: ConnId, block: &Transaction, job: Job) -> Job {
-        if block_announces(block) {
-            Job { program: self.announcement(conn, EXEC, Some(job.program)), ..job }
-        } else {
-            job
-        }
-    }
-
-    fn announcement(
-        &self,
-        conn: ConnId,
-        command: CommandId,
-        write: Option<Rc<dyn Program>>,
-    ) -> Rc<dyn Program> {
-        let order = self.connections.router.conns.get(conn).and_then(|it| it.order.as_ref());
-        let failed = order.expect("the connection is batching").failed.clone();
-        Rc::new(Announcement { label: Label::of_command(command), failed, write })
-    }
-
-    /// Runs a command as a job.
+    /// Runs a command as a job. Returns `None` if it must take its usual path, which it may do now.
     fn batch(
         &mut self,
         conn: ConnId,
         command: CommandId,
         action: &Action<'_>,
         request: &Request<'_>,
-    ) -> Flow {
+    ) -> Option<Flow> {
         match *action {
             Action::PubSub(ask) => self.batch_message(conn, command, ask, request),
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
-                return Flow::Wait;
+                return Some(Flow::Wait);
             }
-            _ => self.batch_operation(conn, command, operation_of(action).expect("it may be batched")),
+            _ if self.refuse_below_level_2(conn, action) => {}
+            _ => match operation_of(action) {
+                Some(operation) => self.batch_operation(conn, command, operation),
+                None => return self.connections.is_owed(conn).then_some(Flow::Wait),
+            },
         }
-        Flow::Next
+        Some(Flow::Next)
     }
 
     fn batch_message(&mut self, conn: ConnId, command: CommandId, ask: PubSubAsk, request: &Request<'_>) {
         if let Err(error) = self.bus().admit() {
             self.connections.refuse(conn, &error);
         } else if !self.refuse_sharded(conn, ask, request) {
-            let (program, bytes) = (self.announcement(conn, command, None), request_bytes(request));
+            let (program, bytes) = (Rc::new(Placeholder), request_bytes(request));
             let job = Job { program, declared: Footprint::default(), is_shared: false, bytes };
             self.submit_block(conn, command, job, ReplyPlan::of_deferred(ask, request));
         }
@@ -294,10 +337,7 @@ impl<O: Owner> Core<O> {
         {
             return;
         }
-        let mut job = self.job_of(conn, operation);
-        if announces(command) {
-            job.program = self.announcement(conn, command, Some(job.program));
-        }
+        let job = self.job_of(conn, operation);
         let connection =
             self.connections.router.conns.get_mut(conn).expect("a command comes from a connection");
         let (place, follows_writes) = (connection.ring.next_place(), connection.awaits_writes());
@@ -311,9 +351,9 @@ impl<O: Owner> Core<O> {
 
     /// PINION ORDER [STRICT | RELAXED]
     pub(super) fn choose_order(&mut self, conn: ConnId, request: &Request<'_>) {
-        let by_default = self.connections.is_strict;
+        let by_default = self.live.is_order_strict;
         let Some(connection) = self.connections.router.conns.get_mut(conn) else { return };
-        let choice = &mut connection.order.get_or_insert_default().is_strict;
+        let choice = &mut connection.order.is_strict;
         match (request.len(), request.get(2).map(<[u8]>::to_ascii_lowercase).as_deref()) {
             (_, None) => {
                 let mode = if choice.unwrap_or(by_default) { "strict" } else { "relaxed" };

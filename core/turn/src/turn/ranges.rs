@@ -2,7 +2,7 @@
 
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::cluster::route::{Owners, Routes};
-use pinion_cluster::coordinator::Job;
+use pinion_cluster::coordinator::{Job, Position};
 use pinion_cluster::waiter::Waiter;
 use pinion_shard::operation::Encode;
 use pinion_shard::operation::keyspace::Write;
@@ -62,7 +62,7 @@ impl<O: Owner> Core<O> {
             let job = Job::of_operation(&self.coordinator.link, keyspace, operation);
             // Reads share the batches of the writes around them. A WATCH gets its timestamp in that way.
             let is_shared = job.is_shared && writers.binary_search(&conn).is_err();
-            let flight = self.start_job(conn, Job { is_shared, ..job }, waiter);
+            let flight = self.start_job(conn, Job { is_shared, ..job }, waiter, Position::Unordered);
             let router = &mut self.connections.router;
             if let Some((group, connection)) =
                 router.flights.get(flight).writes.zip(router.conns.get_mut(conn))

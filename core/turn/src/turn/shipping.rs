@@ -8,6 +8,7 @@
 //! | only scripts of users without restrictions travel | the other core cannot log a denial for the connection |
 
 use pinion_cluster::cluster::owner::Owner;
+use pinion_cluster::coordinator::Position;
 use pinion_command::command::transaction::Step;
 use pinion_command::command::{Action, CommandId, Databases, ScriptAsk, resolve};
 use pinion_command::protocol::resp::{OwnedRequest, Protocol, Request};
@@ -117,6 +118,7 @@ impl<O: Owner> Core<O> {
         self.connections.router.begin_foreign(from, flight);
         // The later scripts of a pipeline have their own limit.
         if (is_first || planted::is("shipped-pipeline-refused")) && self.coordinator.is_full() {
+            self.coordinator.stop_pipeline((from, ConnId { slot, generation }));
             return self.connections.router.reply(to, Reply::Error(ReplyError::Overloaded));
         }
         let (conn, identity) = (ConnId { slot, generation }, self.unrestricted.clone());
@@ -140,6 +142,7 @@ impl<O: Owner> Core<O> {
             script::job(&self.scripts, &self.coordinator.link, caller, None, &mut std::iter::once(step)),
             conn,
             to,
+            Position::of(is_first),
         );
     }
 }

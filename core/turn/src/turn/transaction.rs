@@ -19,7 +19,7 @@ use crate::connection::Flow;
 use crate::connection::conn::{ClientNames, Connection, Fence};
 use crate::connection::gathering::Shape;
 
-pub(super) const EXEC: CommandId = CommandId::named("exec").expect("it is in the table");
+const EXEC: CommandId = CommandId::named("exec").expect("it is in the table");
 const WATCH: CommandId = CommandId::named("watch").expect("it is in the table");
 
 /// Whether MULTI queues this action. The others run at once.
@@ -212,8 +212,7 @@ impl<O: Owner> Core<O> {
                     return;
                 }
                 if self.runs_as_job(conn, &transaction) {
-                    let job = self.guard_block(conn, &transaction, self.job_of(conn, operation));
-                    self.submit_block(conn, EXEC, job, plan);
+                    self.submit_block(conn, EXEC, self.job_of(conn, operation), plan);
                     return self.show_block(conn, &transaction);
                 }
                 let operation = operation.as_operation();

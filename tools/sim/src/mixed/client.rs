@@ -46,6 +46,9 @@ impl From<String> for Stop {
 
 pub(super) type Outcome<T = ()> = Result<T, Stop>;
 
+/// Opens a connection to a core of a node.
+type Open = fn(&mut Cluster, usize, usize) -> Option<ClusterClient>;
+
 /// The cluster, and what its clients share.
 pub(super) struct Scene {
     pub patient: Patient,
@@ -171,11 +174,17 @@ impl World {
         self.connect_with(Cluster::connect_gateway)
     }
 
-    fn connect_with(&self, open: fn(&mut Cluster, usize, usize) -> Option<ClusterClient>) -> Outcome<Client> {
-        let scene = &mut *self.scene();
+    fn connect_with(&self, open: Open) -> Outcome<Client> {
+        let mut scene = self.scene();
         let count = scene.excused_until.len();
         let drawn: [usize; 3] = std::array::from_fn(|_| scene.rng.usize(..count));
         let node = drawn.into_iter().find(|&node| !scene.is_excused(node, scene.now())).unwrap_or(drawn[0]);
+        drop(scene);
+        self.connect_to(node, open)
+    }
+
+    fn connect_to(&self, node: usize, open: Open) -> Outcome<Client> {
+        let scene = &mut *self.scene();
         let cores = scene.patient.cluster.node(node).ok_or(Stop::Excused)?.machines().count();
         let line = open(&mut scene.patient.cluster, node, scene.rng.usize(..cores)).ok_or(Stop::Excused)?;
         Ok(Client {
@@ -216,6 +225,16 @@ impl Client {
     pub const fn accepting(mut self, codes: &'static [&'static str]) -> Self {
         self.accepted = codes;
         self
+    }
+
+    /// Opens another connection to the same node.
+    pub fn connect_beside(&self) -> Outcome<Self> {
+        self.world.connect_to(self.line.node, |cluster, node, core| Some(cluster.connect(node, core)))
+    }
+
+    /// Leaves all further replies unread.
+    pub fn stop_reading(&mut self) {
+        self.world.scene().patient.cluster.set_reading(self.line, false);
     }
 
     fn accepts(&self, error: &str) -> bool {
@@ -316,6 +335,11 @@ impl Client {
     /// Sends commands, and returns the last reply.
     pub async fn call(&mut self, commands: &str) -> Outcome<String> {
         self.send(commands);
+        self.last_reply().await
+    }
+
+    /// The reply to the last command that was sent.
+    pub async fn last_reply(&mut self) -> Outcome<String> {
         while self.sent.len() > 1 {
             self.reply().await?;
         }

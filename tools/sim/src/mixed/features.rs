@@ -4,6 +4,7 @@
 //! outcome spoils only its own round. A round leaves *facts*: reads whose replies must never change.
 
 mod backups;
+mod bystanders;
 mod data;
 mod messages;
 mod order;
@@ -32,7 +33,8 @@ pub(super) enum Feature {
     Expiry,
     Locks,
     Blocking,
-    Announcements,
+    /// Pipelines over several keys, which other clients watch.
+    Order,
     MonotonicReads,
     Scripts,
     NumberedTransactions,
@@ -45,6 +47,8 @@ pub(super) enum Feature {
     Users,
     /// JSON documents and Bloom filters.
     Modules,
+    /// Clients that stop reading, flood, or run long commands.
+    Bystanders,
 }
 
 #[derive(Clone, Default)]
@@ -69,7 +73,7 @@ pub(super) struct Models {
 }
 
 impl Feature {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Pipelines,
         Self::OldFacts,
         Self::Databases,
@@ -77,7 +81,7 @@ impl Feature {
         Self::Expiry,
         Self::Locks,
         Self::Blocking,
-        Self::Announcements,
+        Self::Order,
         Self::MonotonicReads,
         Self::Scripts,
         Self::NumberedTransactions,
@@ -87,6 +91,7 @@ impl Feature {
         Self::SharedKeys,
         Self::Users,
         Self::Modules,
+        Self::Bystanders,
     ];
 
     /// Whether every seed runs it. These two write and read all ranges.
@@ -98,7 +103,7 @@ impl Feature {
     pub fn start(self, world: &World) -> Vec<Task> {
         let clients = match self {
             Self::SharedKeys => 3,
-            Self::Pipelines | Self::Locks | Self::MonotonicReads => 2,
+            Self::Pipelines | Self::Locks | Self::Order | Self::MonotonicReads => 2,
             _ => 1,
         };
         if self == Self::SharedKeys {
@@ -120,7 +125,8 @@ impl Feature {
             fault
                 .into_iter()
                 .for_each(|fault| world.scene().report.overlaps[self as usize][fault as usize] += 1);
-            let is_costly = matches!(self, Self::Databases | Self::Collections | Self::Backups);
+            let is_costly =
+                matches!(self, Self::Databases | Self::Collections | Self::Backups | Self::Bystanders);
             world.pause(if is_costly { 1_500 } else { 500 }).await;
         }
         Ok(())
@@ -139,7 +145,9 @@ impl Feature {
             Self::Expiry => time::expiry(world, round).await,
             Self::Locks => time::lock(world, round).await,
             Self::Blocking => order::blocking(world, round).await,
-            Self::Announcements => order::announcement(world, round).await,
+            Self::Order if world.draw(..3) == 0 => order::crossed_pipelines(world, round).await,
+            Self::Order => order::prefix(world, round).await,
+            Self::Bystanders => bystanders::misbehave(world, round).await,
             Self::MonotonicReads => order::monotonic_reads(world, round).await,
             Self::Scripts => scripts::scripts(world, round).await,
             Self::NumberedTransactions => scripts::numbered_transaction(world, round).await,
@@ -157,6 +165,11 @@ impl World {
         let models = &mut self.scene().models;
         models.rounds += 1;
         models.rounds
+    }
+
+    /// The command that chooses a random order mode.
+    fn draw_order(&self) -> &'static str {
+        ["PINION ORDER STRICT", "PINION ORDER RELAXED"][self.draw(..2) as usize]
     }
 
     fn add_fact(&self, read: String, reply: impl ToString) {

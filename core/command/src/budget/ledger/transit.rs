@@ -11,15 +11,13 @@ const SMALL_BYTES: usize = 64 << 10;
 pub struct Transit {
     bytes: Arc<AtomicU64>,
     bytes_max: u64,
-    /// How often a congestion has ended.
-    reliefs: Arc<AtomicU64>,
 }
 
 impl Transit {
     /// At most `bytes_max` bytes; more only for one value that is larger by itself.
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
-        Self { bytes: Arc::default(), bytes_max, reliefs: Arc::default() }
+        Self { bytes: Arc::default(), bytes_max }
     }
 
     /// Whether a message that has `built` bytes may take a value of `more`.
@@ -31,14 +29,11 @@ impl Transit {
         more == 0 || alone || under_way + (built + more) as u64 <= self.bytes_max
     }
 
-    /// `None` while at most half of the budget is used, counting `built` further bytes. Otherwise it returns a number
-    /// that changes whenever the use falls below that.
-    #[doc(hidden)]
+    /// Whether more than half of the budget is used, counting `built` further bytes.
     #[inline]
     #[must_use]
-    pub fn congestion(&self, built: usize) -> Option<u64> {
-        (self.bytes.load(Ordering::Relaxed) + built as u64 > self.bytes_max / 2)
-            .then(|| self.reliefs.load(Ordering::Relaxed))
+    pub fn is_congested(&self, built: usize) -> bool {
+        self.bytes.load(Ordering::Relaxed) + built as u64 > self.bytes_max / 2
     }
 
     /// A message of so many bytes leaves.
@@ -50,9 +45,6 @@ impl Transit {
     pub fn arrive(&self, bytes: usize) {
         let before = self.bytes.fetch_sub(bytes as u64, Ordering::Relaxed);
         assert!(before >= bytes as u64, "a message arrived that never left");
-        if (before - bytes as u64..before).contains(&(self.bytes_max / 2)) {
-            self.reliefs.fetch_add(1, Ordering::Relaxed);
-        }
     }
 }
 

@@ -265,11 +265,6 @@ impl ReplyRing {
         Some(len)
     }
 
-    /// The commands whose replies have not come, oldest first.
-    pub(crate) fn awaited_labels(&self) -> impl DoubleEndedIterator<Item = Label> + '_ {
-        self.entries.iter().filter(|entry| entry.len == WAITING).map(|entry| entry.label)
-    }
-
     /// The command of a place, unless its reply has left.
     pub(crate) fn label_of(&self, place: Place) -> Option<Label> {
         self.entries.get(place.0.wrapping_sub(self.head) as usize).map(|entry| entry.label)

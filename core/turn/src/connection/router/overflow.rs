@@ -1,8 +1,9 @@
-//! Keeps the replies of writes that exceed the reply budget. Such a reply may hold the only copy of a value.
+//! Keeps the replies of writes that exceed the reply budget. Such a reply may hold the only copy of a value,
+//! so it is never dropped.
 //!
 //! They count against the node's [`Transit`](pinion_command::budget::ledger::Transit) budget instead. While more than
-//! half of that is used, the node is *congested*, and its cores execute no further writes of clients. Clients that do
-//! not read must not stop the others, so a core goes on after [`PAUSE_MS_MAX`], and drops what does not fit.
+//! half of that is used, the node is *congested*. Each core then executes writes only until they have made
+//! [`STEP_BYTES`] of replies, and pauses for the rest of [`STEP_MS`]. Meanwhile, clients that do not read are disconnected.
 //!
 //! A leader on another node does not pause. A member therefore [fetches a reply again](super::retry) instead.
 //!
@@ -16,6 +17,8 @@ use pinion_wal::{Mono, planted};
 
 use super::ReplyRouter;
 
+const STEP_BYTES: usize = 1 << 20;
+const STEP_MS: u64 = 250;
 const PAUSE_MS_MAX: u64 = 5_000;
 /// The host reports a send only when it is complete. So reads also wait while a client could take the last reply at this rate.
 pub(super) const SLOW_READER_BYTES_PER_MS: usize = 512;
@@ -35,36 +38,31 @@ pub(super) struct Overflow {
     reply_bytes: usize,
     /// Whether the reply that is being delivered is that of a job.
     is_for_job: bool,
-    /// The number of the congestion that the core has seen last, and when it stops waiting for its end.
-    congestion: Option<(u64, Mono)>,
+    /// When the current step of a congestion ends.
+    step_ends_at: Mono,
+    /// The bytes of values in the replies of writes, since that step began.
+    pub step_bytes: usize,
     /// Whether a write has had to wait in this turn.
     has_paused: bool,
     now: Mono,
 }
 
-impl Overflow {
-    pub fn has_given_up(&self) -> bool {
-        self.congestion.is_some_and(|(_, until)| until <= self.now) || planted::is("large-replies-dropped")
-    }
-}
-
 impl ReplyRouter {
     pub(in crate::connection) fn begin_turn(&mut self, now: Mono) {
         (self.overflow.now, self.overflow.has_paused) = (now, false);
-        self.overflow.congestion.take_if(|(number, _)| self.transit.congestion(0) != Some(*number));
     }
 
     /// Whether the core may execute some more writes.
     #[inline]
     pub(crate) fn may_execute(&mut self) -> bool {
-        let Some(number) = self.transit.congestion(self.responder.outgoing_bytes()) else { return true };
-        let overflow = &mut self.overflow;
-        // Each core takes one step in each congestion, because another core may use up all room at once.
-        if overflow.congestion.is_none() {
-            overflow.congestion = Some((number, overflow.now.plus_millis(PAUSE_MS_MAX)));
+        if !self.transit.is_congested(self.responder.outgoing_bytes()) {
             return true;
         }
-        let may_execute = overflow.has_given_up() || planted::is("writes-never-pause");
+        let overflow = &mut self.overflow;
+        if overflow.now >= overflow.step_ends_at {
+            (overflow.step_ends_at, overflow.step_bytes) = (overflow.now.plus_millis(STEP_MS), 0);
+        }
+        let may_execute = overflow.step_bytes < STEP_BYTES;
         overflow.has_paused |= !may_execute;
         may_execute
     }
@@ -74,17 +72,9 @@ impl ReplyRouter {
         self.overflow.has_paused.then(|| self.overflow.now.plus_millis(1))
     }
 
-    /// Takes the reply of a write beyond the reservation. Returns false if it must be dropped.
+    /// Takes a reply beyond the reservation.
     #[cold]
-    pub(super) fn overflow(&mut self, bytes: usize) -> bool {
-        let is_kept = !self.overflow.has_given_up() || self.transit.has_room(0, bytes);
-        if is_kept {
-            self.add_overflow(bytes);
-        }
-        is_kept
-    }
-
-    fn add_overflow(&mut self, bytes: usize) {
+    pub(super) fn add_overflow(&mut self, bytes: usize) {
         (self.overflow.is_in_use, self.overflow.reply_bytes) = (true, bytes);
         self.count_overflow(self.overflow.counted_bytes + bytes);
     }

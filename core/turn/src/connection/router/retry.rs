@@ -28,7 +28,7 @@ impl ReplyRouter {
         let connection = self.conns.get(conn).filter(|it| !it.is_gone())?;
         // Later replies may have filled the budget, and cannot leave before this one.
         let may_overflow = place == connection.ring.first_place() && self.transit.has_room(0, value.len());
-        let fits = may_overflow || self.admits(conn, value.len()) || planted::is("writes-never-pause");
+        let fits = may_overflow || self.admits(conn, value.len());
         (!fits).then_some(conn)
     }
 

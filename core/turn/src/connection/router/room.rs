@@ -9,7 +9,7 @@
 
 use std::sync::LazyLock;
 
-use pinion_command::budget::ledger::Budgets;
+use pinion_command::budget::ledger::{Budgets, Urgency};
 use pinion_command::command::{COUNT, CommandId, TABLE};
 use pinion_host::ConnId;
 use pinion_wal::planted;
@@ -95,12 +95,14 @@ impl ReplyRouter {
             (Allowance::new(budgets.send_buffers.lease()), budgets.transit.clone());
     }
 
-    /// Whether `conn` may get the reply of a write.
+    /// Finds memory for the reply of a write.
     #[inline(never)]
-    pub(super) fn admits_write(&mut self, conn: ConnId, bytes: usize) -> bool {
-        let Some(connection) = self.conns.get_mut(conn).filter(|it| !it.is_gone()) else { return true };
+    pub(super) fn admit_write(&mut self, conn: ConnId, bytes: usize) {
+        let Some(connection) = self.conns.get_mut(conn).filter(|it| !it.is_gone()) else { return };
         connection.takes.note_reply(bytes);
-        self.admits(conn, bytes) || self.overflow(bytes)
+        if !self.admits(conn, bytes) {
+            self.add_overflow(bytes);
+        }
     }
 
     /// Counts a write that may return a value. Returns false if it must wait for the earlier replies.
@@ -132,8 +134,28 @@ impl ReplyRouter {
             && own_bytes < LONG_BYTES;
         let admitted = is_there && (is_short || self.send_buffers.overdraw(conn, own_bytes));
         // Disconnecting other clients does not help a reply that is too large by itself.
-        self.pressed |= is_there && !admitted && own_bytes <= self.send_buffers.bytes_max();
+        if is_there && !admitted && own_bytes <= self.send_buffers.bytes_max() {
+            // A client that has unread replies itself may be the cause.
+            let has_read_all = self.conns.get(conn).is_some_and(|it| it.unsent_bytes == 0);
+            self.press(if has_read_all { Urgency::High } else { Urgency::Low });
+        }
         admitted
+    }
+
+    /// Notes that unread replies keep a client from going on.
+    pub(crate) fn press(&mut self, urgency: Urgency) {
+        self.pressed = self.pressed.max(Some(urgency));
+    }
+
+    /// Whether unread replies, here or on a sibling, have kept clients from theirs since the last call.
+    #[inline]
+    pub(crate) fn take_pressure(&mut self) -> Option<Urgency> {
+        self.pressed.take().max(self.full.then_some(Urgency::High))
+    }
+
+    /// The unread bytes beyond half of what this core can have for replies.
+    pub(crate) fn excess_bytes(&self) -> usize {
+        self.unsent_bytes.saturating_sub(self.send_buffers.lease().bytes_in_reach() / 2)
     }
 
     pub(super) fn conn_of(&mut self, waiter: Waiter) -> Option<ConnId> {

@@ -22,7 +22,10 @@ impl ReplyRouter {
         if let (Some(Part::Array(1)), Some(Part::Array(1)), Some(Part::Bulk(encoded))) =
             (parts.next(), parts.next(), parts.next())
         {
-            return self.fill(conn, place, command, flight, encoded.len(), |encoder| encoder.raw(encoded));
+            self.is_script_reply = true;
+            self.fill(conn, place, command, flight, encoded.len(), |encoder| encoder.raw(encoded));
+            self.is_script_reply = false;
+            return;
         }
         let protocol = self.conns.get(conn).map_or_else(Default::default, |connection| connection.protocol());
         let gathering = self.gatherings.insert(Gathering::new(

@@ -11,6 +11,7 @@
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 
+use pinion_command::budget::ledger::Urgency;
 use pinion_command::command::{CommandId, encode};
 use pinion_command::protocol::resp::Encoder;
 use pinion_host::ConnId;
@@ -331,7 +332,9 @@ impl ReplyRouter {
                 && *all_untaken_bytes
                     .get_or_init(|| self.conns.iter().map(|it| it.unsent_bytes + it.out.len()).sum())
                     < 2 * REPLY_CHUNK_BYTES;
-        self.pressed |= !has_room;
+        if !has_room {
+            self.press(Urgency::Low);
+        }
         has_room
     }
 }

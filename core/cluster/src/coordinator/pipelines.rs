@@ -1,0 +1,91 @@
+//! The rules for jobs that follow each other in the pipeline of a connection.
+//!
+//! | rule | reason |
+//! |---|---|
+//! | after a write has failed, the later writes are refused | what takes effect is a prefix of the pipeline (T15) |
+//! | no job starts while its client has many unread replies | the size of a reply shows only after the job has run |
+
+use pinion_shard::{CoreId, ReplyError};
+use pinion_wal::{Mono, planted};
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::{Client, Coordinator, Finished};
+
+/// Held jobs look at their clients at least this often, in milliseconds.
+const HOLD_MILLIS: u64 = 100;
+
+/// Where a job is in the pipeline of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Position {
+    /// It does not depend on the success of other jobs.
+    Unordered,
+    /// All earlier commands are answered.
+    First,
+    /// It follows jobs that were not answered when it was sent.
+    Later,
+}
+
+impl Position {
+    pub const fn of(is_first: bool) -> Self {
+        if is_first { Self::First } else { Self::Later }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Pipelines {
+    /// By core and connection slot: the generation of a connection whose pipeline has failed. Another core
+    /// may have sent further jobs before it learns of that.
+    stopped: FxHashMap<(CoreId, u32), u32>,
+    /// The jobs that have ended without a run.
+    pub refused: Vec<Finished>,
+    /// The clients whose jobs wait until they have read.
+    pub held: FxHashSet<Client>,
+}
+
+impl Pipelines {
+    /// Whether the pipeline of a new job has failed.
+    #[inline]
+    pub fn has_failed(&mut self, (core, conn): Client, position: Position) -> bool {
+        if self.stopped.is_empty() {
+            return false;
+        }
+        if position == Position::First {
+            self.stopped.remove(&(core, conn.slot));
+        }
+        position == Position::Later && self.stopped.get(&(core, conn.slot)) == Some(&conn.generation)
+    }
+}
+
+impl Coordinator {
+    /// Refuses the writes that will be submitted for the current pipeline of a client.
+    pub fn stop_pipeline(&mut self, (core, conn): Client) {
+        self.pipelines.stopped.insert((core, conn.slot), conn.generation);
+    }
+
+    /// Ends the writes that follow failed ones. `failed` has the client and the number of each failed write.
+    #[cold]
+    pub(super) fn refuse_later_writes(&mut self, failed: &FxHashMap<Client, u64>) {
+        if planted::is("failed-write-ignored") {
+            return;
+        }
+        failed.keys().for_each(|&client| self.stop_pipeline(client));
+        self.queue.retain(|queued| {
+            let is_refused = queued.is_ordered_write()
+                && failed.get(&queued.conn).is_some_and(|&number| number < queued.number);
+            if is_refused {
+                assert!(!queued.is_running, "the jobs of a connection run in one batch at a time");
+                self.queued_bytes -= queued.job.bytes;
+                self.pipelines.refused.push(Finished { to: queued.to, reply: Err(ReplyError::TryAgain) });
+            }
+            !is_refused
+        });
+    }
+
+    /// Lets the held jobs wait. That time does not count against their timeouts.
+    #[cold]
+    pub(super) fn hold_jobs(&mut self, now: Mono) {
+        let held = self.queue.iter_mut().filter(|queued| self.pipelines.held.contains(&queued.conn));
+        held.for_each(|queued| queued.until = None);
+        self.next_start = self.next_start.into_iter().chain([now.plus_millis(HOLD_MILLIS)]).min();
+    }
+}

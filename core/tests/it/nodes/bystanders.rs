@@ -1,0 +1,103 @@
+//! O11: beside clients that stop reading or flood the server, other clients lose no reply and get no error.
+
+use pinion_command::budget::ledger::Budgets;
+use pinion_command::protocol::resp::reply::Value;
+
+use super::order::{pipeline, send};
+use super::*;
+
+const REPLY_BUDGET_BYTES: u64 = 2 << 20;
+const JOBS: usize = 12;
+
+/// One server with two cores and little memory for replies, and a client of it.
+fn small_server(seed: u64) -> (Cluster, ClusterClient) {
+    let mut options = NodeOptions::small(2, 4, seed);
+    (options.shard, options.rows) = Default::default();
+    options.world.receive_bytes_max = 1 << 30;
+    let mut cluster = Cluster::standalone(options);
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    cluster.run_until(1_000, |_| false);
+    let (node, budgets) = (cluster.node_mut(0).expect("it runs"), Budgets::fixed(REPLY_BUDGET_BYTES));
+    (0..2).for_each(|core| node.machine_mut(core).set_reply_budgets(&budgets));
+    let client = cluster.connect(0, 0);
+    (cluster, client)
+}
+
+fn unread_bytes(cluster: &Cluster) -> usize {
+    let cores = cluster.node(0).expect("it runs").machines();
+    cores.flat_map(|core| core.conns().iter()).map(|conn| conn.reply_bytes()).sum()
+}
+
+/// Lets clients ask for a large value with a write, after their earlier replies were short. They read nothing.
+fn stop_reading(cluster: &mut Cluster, count: usize, order: &str) -> Vec<ClusterClient> {
+    let commands = ["GETEX absent EX 999; ".repeat(30), "GETEX page EX 999; ".repeat(20)].concat();
+    let start = |at: usize| {
+        let client = cluster.connect(0, at % 2);
+        cluster.set_reading(client, false);
+        send(cluster, client, &format!("PINION ORDER {order}; {commands}PING"));
+        client
+    };
+    (0..count).map(start).collect()
+}
+
+/// O11: the reply to a pop holds the only copy of its element.
+#[test]
+fn a_worker_gets_every_job_beside_clients_that_stop_reading() {
+    for (default, order) in [(430, "STRICT"), (431, "RELAXED")] {
+        let (mut cluster, worker) = small_server(seed(default));
+        let job = "j".repeat(50_000);
+        let jobs = format!(" {job}").repeat(JOBS);
+        pipeline(&mut cluster, worker, &format!("SET page {}; RPUSH jobs{jobs}", "p".repeat(200_000)));
+        stop_reading(&mut cluster, 6, order);
+        for number in 0..JOBS {
+            cluster.cut(0, 0, 600);
+            cluster.run_until(600, |_| false);
+            let begun = cluster.now();
+            let popped = pipeline(&mut cluster, worker, "LPOP jobs").remove(0);
+            assert!(popped == Value::Bulk(Some(job.clone().into())), "{order}, job {number}: {popped:?}");
+            let waited_ms = cluster.now().nanos_since(begun) / 1_000_000;
+            assert!(waited_ms < 1_000, "{order}: job {number} took {waited_ms} ms");
+        }
+        assert!(unread_bytes(&cluster) as u64 <= 2 * REPLY_BUDGET_BYTES, "{order}");
+        cluster.node(0).expect("it runs").check();
+    }
+}
+
+/// O1, O11: the rest of a pipeline waits while its client does not read, so the client keeps its connection.
+#[test]
+fn the_jobs_of_a_pipeline_wait_for_their_client() {
+    let (mut cluster, writer) = small_server(seed(432));
+    let (node, budgets) = (cluster.node_mut(0).expect("it runs"), Budgets::fixed(64 << 20));
+    (0..2).for_each(|core| node.machine_mut(core).set_reply_budgets(&budgets));
+    pipeline(&mut cluster, writer, &format!("SET page {}", "p".repeat(1 << 20)));
+    let client = cluster.connect(0, 0);
+    cluster.set_reading(client, false);
+    send(&mut cluster, client, &["GET absent; ".repeat(10), "GET page; ".repeat(30), "PING".into()].concat());
+    cluster.run_until(2_000, |_| false);
+    assert!(unread_bytes(&cluster) < 8 << 20, "{} bytes are held", unread_bytes(&cluster));
+    cluster.set_reading(client, true);
+    let replies = super::order::replies(&mut cluster, client, 41);
+    assert!(replies[10..40].iter().all(|reply| matches!(reply, Value::Bulk(Some(_)))));
+}
+
+/// O11: the cost of such a command does not show in its request, so it must not be logged far ahead.
+#[test]
+fn a_write_does_not_wait_for_a_long_pipeline_of_costly_commands() {
+    const COMMANDS: usize = 24;
+    for order in ["STRICT", "RELAXED"] {
+        let (mut cluster, flooder) = small_server(seed(433));
+        let document = format!(r#"{{"n":0,"text":"{}"}}"#, "x".repeat(3 << 20));
+        pipeline(&mut cluster, flooder, &format!("PINION ORDER {order}; JSON.SET {{a}}doc $ {document}"));
+        send(&mut cluster, flooder, &["JSON.NUMINCRBY {a}doc $.n 1"; COMMANDS].join("; "));
+        let mut replies = Vec::new();
+        let mut count_replies = |cluster: &mut Cluster| {
+            replies.extend(cluster.take_received(flooder).expect("it runs"));
+            replies.iter().filter(|&&byte| byte == b'$').count()
+        };
+        assert!(cluster.run_until(MILLIS, |cluster| count_replies(cluster) > 1));
+        let other = cluster.connect(0, 0);
+        assert_eq!(pipeline(&mut cluster, other, "SET {a}other 1"), [Value::Simple("OK".into())]);
+        let done = count_replies(&mut cluster);
+        assert!(done < COMMANDS / 2, "{order}: the write waited for {done} commands");
+    }
+}
