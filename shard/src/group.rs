@@ -25,6 +25,7 @@ pub(crate) mod replica_reads;
 mod state;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unapplied;
 mod upkeep;
 mod vacating;
 mod vouching;
@@ -33,6 +34,7 @@ mod waiting;
 use std::collections::VecDeque;
 
 use gate::Gate;
+pub(crate) use gate::StepLocks;
 pub use led::Led;
 pub(crate) use machine::{Late, Machine};
 use outsiders::Outsiders;
@@ -149,10 +151,13 @@ pub(crate) struct Group {
     /// Nobody else votes, and the log has no room for what an election writes: nothing is proposed before, and everything that ever
     /// was is applied.
     pub stranded: bool,
+    /// Whether the disk of this single node is down to its reserve. It is current while the group is busy.
+    pub is_short_of_space: bool,
     /// What clients asked of its range.
     pub load: Load,
     /// Proposed and not applied.
     proposed: VecDeque<Proposed>,
+    unapplied: Option<Box<unapplied::Unapplied>>,
     pending: VecDeque<Pending>,
     waiting: WaitingReads,
     gate: Gate,
@@ -212,8 +217,10 @@ impl Group {
             earlier_members: None,
             lease: Lease::default(),
             stranded: false,
+            is_short_of_space: false,
             load: Load::default(),
             proposed: VecDeque::new(),
+            unapplied: None,
             pending: VecDeque::new(),
             waiting: WaitingReads::default(),
             gate: Gate::new(id),
@@ -336,11 +343,11 @@ impl Group {
         applied == last || (self.own_entry == Some(last) && applied.next() == last)
     }
 
-    /// The oracle's time by which a read that comes now judges expiry. It is that of the oldest entry that is not applied
+    /// The oracle's time by which a read that comes now judges expiry. It is that of the oldest write that is not applied
     /// if there is one: what a read has seen expired, no later command finds. And no entry is stamped below it.
     pub fn read_time(&mut self, time_ms: u64) -> u64 {
         let newest = time_ms.max(self.machine.apply.state().time_ms).max(self.served_time_ms);
-        let time_ms = self.proposed.front().map_or(newest, |oldest| oldest.time_ms);
+        let time_ms = self.oldest_write_ms().unwrap_or(newest);
         self.served_time_ms = self.served_time_ms.max(time_ms);
         time_ms
     }
@@ -387,6 +394,8 @@ impl Group {
             self.proposed_bytes -= proposed.bytes;
             proposed.give_up(&self.node, out);
         }
+        // Another leader may replace those entries.
+        self.unapplied = None;
         // The gate has let them pass for this term only.
         self.refuse_pending(Mono(u64::MAX), ReplyError::TryAgain, out);
         self.last_place = Place::Refused { before: None };
@@ -521,17 +530,28 @@ impl Group {
             return gate::displace(read, to, out);
         }
         let waits = after != After::Nothing && !(self.pending.is_empty() && self.proposed.is_empty());
+        let past_lag_ms = self.time_past_lag(time_ms);
         if !waits && self.may_read(now) && self.knows_enough(now, moment) {
             let published = self.machine.apply.published();
-            let Some(wait) = self.waiting.ahead_of(read.read(), to.core) else {
-                return self.read_at(read, to, published, time_ms, out);
-            };
-            // A wait for the newest batch would make the next read wait too, and so on for as long as writes come.
-            if !self.waiting.lack_time() {
-                let time_ms = self.read_time(time_ms);
-                let wait =
-                    Wait { placed: wait.placed.map(|place| place.not_before(published, time_ms)), ..wait };
-                return self.waiting.push(&read.whole(&mut Vec::new()), to, wait, now);
+            match (self.waiting.ahead_of(read.read(), to.core), past_lag_ms) {
+                (None, None) => {
+                    let time_ms = self.read_time(time_ms);
+                    return self.read_at(read, to, published, time_ms, out);
+                }
+                (None, Some(time_ms)) if !self.may_revive(read, time_ms) => {
+                    self.pass_unapplied(time_ms);
+                    return self.read_at(read, to, published, time_ms, out);
+                }
+                // A wait for the newest batch would make the next read wait too, and so on for as long as writes come.
+                (Some(wait), None) if !self.waiting.lack_time() => {
+                    let time_ms = self.read_time(time_ms);
+                    let wait = Wait {
+                        placed: wait.placed.map(|place| place.not_before(published, time_ms)),
+                        ..wait
+                    };
+                    return self.waiting.push(&read.whole(&mut Vec::new()), to, wait, now);
+                }
+                _ => {}
             }
         }
         let position = match after {
@@ -539,7 +559,9 @@ impl Group {
             _ => None,
         };
         let batch = BatchNumber(self.next_batch.0 - 1);
-        let time_ms = self.read_time(time_ms);
+        // A read after all proposed writes need not share their time.
+        let time_ms = past_lag_ms.filter(|_| position.is_none()).unwrap_or_else(|| self.read_time(time_ms));
+        self.served_time_ms = self.served_time_ms.max(time_ms);
         let published = self.machine.apply.published();
         let placed = self.pending.is_empty().then(|| self.last_place.not_before(published, time_ms));
         let wait = Wait { batch, position, placed, at: None };
@@ -612,6 +634,9 @@ impl Group {
     fn count_off(&mut self, last: LogIndex) {
         while let Some(proposed) = self.proposed.pop_front_if(|proposed| proposed.index <= last) {
             self.proposed_bytes -= proposed.bytes;
+            if self.proposed.is_empty() {
+                self.unapplied = None;
+            }
         }
     }
 
@@ -687,7 +712,6 @@ impl Group {
             return self.tell_copies(to, out);
         }
         self.served = self.served.max(at);
-        let time_ms = self.read_time(time_ms);
         self.machine.read(read, at, time_ms, to, out);
     }
 }

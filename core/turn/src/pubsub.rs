@@ -183,7 +183,8 @@ impl Context<'_> {
         let events =
             classes.is_on() && (self.cluster.peering.is_some() || !self.bus.audience.messages.is_empty());
         let new_keys = events && classes.contains(EventClass::New);
-        feed.interest = Interest { events, new_keys, keys: !self.bus.audience.changes.is_empty() };
+        let expiry = events && (classes.contains(EventClass::Expired) || classes.contains(EventClass::Hash));
+        feed.interest = Interest { events, new_keys, expiry, keys: !self.bus.audience.changes.is_empty() };
     }
 
     /// Enters this core in the audience, or removes it. Call it before the groups apply entries, and

@@ -168,6 +168,12 @@ impl Word {
         held.then(|| grant.anchor.millis_at(now).min(grant.time_ms_max))
     }
 
+    /// Like [`Word::time_ms`], but it passes the bound of the grant.
+    pub fn unbounded_time_ms(&self, now: Mono) -> Option<u64> {
+        let grant = self.grant();
+        (now < grant.lease_end).then(|| grant.anchor.millis_at(now))
+    }
+
     /// Whether there is a timestamp to be taken at `now`.
     pub fn issues(&self, now: Mono) -> bool {
         let grant = self.grant();

@@ -37,6 +37,10 @@ impl Group {
         if !self.leads_ready() || !batch.is_allowed_at(self.configuration.members.level) {
             return None;
         }
+        // A batch that claims no key would pass that lock.
+        if self.is_locked_for_step() {
+            return None;
+        }
         if self.is_locked(&batch) {
             return self.hold_own_batch(batch, moment.mono).then_some(self.last_stamp);
         }

@@ -54,11 +54,17 @@ impl Group {
         self.vouching.questions.retain(|(.., since)| leads && now < since.plus_millis(REPLICA_WAIT_MS));
         let is_ready = self.holds_lease(now);
         while let Some(&(to, number, since)) = self.vouching.questions.first() {
-            let Some(locked) = self.locked_keys().filter(|_| is_ready && self.knows_enough(since, moment))
+            let Some(mut locked) =
+                self.locked_keys().filter(|_| is_ready && self.knows_enough(since, moment))
             else {
                 return moment.fetched.want(1);
             };
             self.vouching.questions.remove(0);
+            let past_lag_ms = self.time_past_lag(time_ms);
+            if let Some(time_ms) = past_lag_ms {
+                locked.merge(self.unapplied_keys(VOUCH_KEYS_MAX));
+                self.pass_unapplied(time_ms);
+            }
             let (at, tenure) = (self.machine.apply.published(), &self.machine.apply.state().tenure);
             let (epoch, is_fenced) = (tenure.epoch, tenure.fence.is_some());
             // A timestamp that is taken now could be younger than the lease, if this turn was paused.
@@ -70,7 +76,7 @@ impl Group {
                 number,
                 committed: LogPoint { index: self.node.committed(), term: self.node.term() },
                 at,
-                time_ms: self.read_time(time_ms),
+                time_ms: past_lag_ms.unwrap_or_else(|| self.read_time(time_ms)),
                 epoch,
                 issued: issued.max(at),
                 locked: locked.positions().filter(|all| all.len() <= VOUCH_KEYS_MAX && !is_fenced),

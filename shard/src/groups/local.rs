@@ -30,8 +30,9 @@ impl Groups {
                 Some((known, at)) if *known == group => *at,
                 slot => {
                     let at = self.position_of(group).filter(|_| self.stopped.is_none())?;
-                    let time_ms = self.members[at].group.begin_local_read(&moment, self.env.time_ms)?;
-                    (earliest_ms, latest_ms) = (earliest_ms.min(time_ms), latest_ms.max(time_ms));
+                    let (from_ms, to_ms) =
+                        self.members[at].group.begin_local_read(&moment, self.env.time_ms)?;
+                    (earliest_ms, latest_ms) = (earliest_ms.min(from_ms), latest_ms.max(to_ms));
                     slot.insert((group, at)).1
                 }
             };

@@ -134,29 +134,29 @@ impl Groups {
         Some(shift_to(self.oracle_time_ms()?, wall).saturating_sub(shift_ms))
     }
 
-    pub(super) fn learn_time(&mut self, time_ms: u64) {
+    /// On a single node, keys expire even while the disk takes no new bound. No other oracle can take over there,
+    /// and the next start trusts the wall clock.
+    pub(super) fn learn_time(&mut self, mut time_ms: u64) {
+        if !self.env.peers.has_company() {
+            time_ms = self.env.word.unbounded_time_ms(self.env.now.mono).unwrap_or(time_ms);
+        }
         (self.env.time_ms, self.env.time_known_at) = (self.env.time_ms.max(time_ms), Some(self.env.now.mono));
     }
 
-    /// A single node cannot elect an oracle on a full disk. Its reads go by the wall clock, up to the stored bound.
+    /// A single node cannot elect an oracle on a full disk. Its reads go by the wall clock.
     pub(super) fn time_without_oracle(&self) -> Option<u64> {
         if self.env.peers.has_company() || self.env.wal.writable().is_ok() {
             return None;
         }
         let stored = Stored { time_ms: self.env.word.grant().time_ms_max, ..Stored::default() };
         let wall = self.env.now.shifted(self.env.peers.members.time_shift_ms);
-        Some(stored.resume_ms(wall.wall_ms).min(stored.time_ms))
+        Some(stored.resume_ms(wall.wall_ms))
     }
 
     fn oracle_time_ms(&self) -> Option<u64> {
         let now = self.env.now.mono;
         // `Word::time_ms` stands still until a late ceiling is renewed, which says nothing about the wall clock.
-        let grant = self.env.word.grant();
-        if now < grant.lease_end {
-            Some(grant.anchor.millis_at(now))
-        } else {
-            self.env.peers.gauge.time_ms(now)
-        }
+        self.env.word.unbounded_time_ms(now).or_else(|| self.env.peers.gauge.time_ms(now))
     }
 
     /// Lets the oracle follow its group, and proposes the ceilings it asks for.

@@ -25,7 +25,13 @@ fn samples() -> Vec<OperationBuf> {
     let get = HGet { key, field }.encode();
     let exec = Exec {
         watches: Sequence::pack(
-            [Watched { keyspace: Keyspace::of_database(3), key, at: Timestamp(9), existed: true }],
+            [Watched {
+                keyspace: Keyspace::of_database(3),
+                key,
+                at: Timestamp(9),
+                existed: true,
+                field_deadline_ms: None,
+            }],
             &mut watches,
         ),
         steps: Sequence::pack([(Keyspace::of_database(4), get.as_operation())], &mut steps),

@@ -80,8 +80,8 @@ pub struct Watch {
 #[derive(Debug, Default)]
 pub struct WatchedPart {
     keys: Vec<Vec<u8>>,
-    /// The snapshot and whether each key existed in it. `None` if the read failed.
-    seen: OnceCell<Option<(Timestamp, Vec<bool>)>>,
+    /// The snapshot, and for each key 0 if it was absent, 1, or the first deadline of a field. `None` if the read failed.
+    seen: OnceCell<Option<(Timestamp, Vec<u64>)>>,
 }
 
 impl Watch {
@@ -101,8 +101,9 @@ impl WatchedPart {
             let Reply::Nested(array) = reply else { return None };
             let mut items = array_items(array)?;
             let Reply::Int(at) = items.next()? else { return None };
-            let existed: Vec<bool> = items.map(|item| item == Reply::Int(1)).collect();
-            (existed.len() == self.keys.len()).then(|| (Timestamp(at.cast_unsigned()), existed))
+            let state = |item| if let Reply::Int(state) = item { state.cast_unsigned() } else { 0 };
+            let states: Vec<u64> = items.map(state).collect();
+            (states.len() == self.keys.len()).then(|| (Timestamp(at.cast_unsigned()), states))
         };
         self.seen.get_or_init(decode);
     }
@@ -306,12 +307,13 @@ impl Transaction {
         for (watch, part) in
             self.watches.iter().flat_map(|watch| watch.parts.iter().map(move |part| (watch, part)))
         {
-            let (at, existed) = part.seen.get()?.as_ref()?;
-            watched.extend(part.keys().zip(existed).map(|(key, &existed)| Watched {
+            let (at, states) = part.seen.get()?.as_ref()?;
+            watched.extend(part.keys().zip(states).map(|(key, &state)| Watched {
                 keyspace: watch.keyspace,
                 key,
                 at: *at,
-                existed,
+                existed: state > 0,
+                field_deadline_ms: (state > 1).then_some(state),
             }));
         }
         (!self.lost_watch).then_some(watched)

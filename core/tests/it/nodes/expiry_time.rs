@@ -219,3 +219,63 @@ fn the_first_read_after_a_pause_sees_no_expired_key() {
         assert_eq!(String::from_utf8_lossy(&replies), expected, "key {key}");
     }
 }
+
+/// One node that deletes no expired keys. Keys 0 and 1 are in different groups.
+fn without_reaper(default: u64) -> super::transactions::Scene {
+    let mut cluster = Cluster::standalone(NodeOptions::small(1, 4, seed(default)));
+    cluster.run_until(1_000, |_| false);
+    super::leadership::groups(&mut cluster, 0).set_reaping(false);
+    super::transactions::Scene::of(cluster, ["a", "b", "c"].map(str::to_owned))
+}
+
+#[test]
+fn exec_fails_if_a_watched_field_has_expired_since_the_watch() {
+    let mut scene = without_reaper(470);
+    for block in ["SET {@0}x 1", "MSET {@0}x 1 @1 1", "HLEN @0"] {
+        let set_up = "DEL @0, HSET @0 early v late v kept v, HPEXPIRE @0 100 FIELDS 1 early, \
+                      HPEXPIRE @0 2000 FIELDS 1 late";
+        scene.ask(0, set_up);
+        scene.pass(200);
+        for (millis, commits) in [(500, true), (2_000, false), (100, true)] {
+            let client = scene.send(0, "WATCH @0");
+            assert_eq!(scene.replies(client).unwrap(), "+OK");
+            scene.pass(millis);
+            let pipeline = scene.expand(&format!("MULTI, {block}, EXEC, ECHO end-of-replies"));
+            scene.cluster.send(client, &Vec::from_iter(pipeline.split(", ").flat_map(words)));
+            let reply = scene.replies(client).unwrap();
+            assert_eq!(reply != "+OK *-1", commits, "{block} after {millis} ms: {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_write_to_an_expired_key_reports_its_expiry_first() {
+    let mut scene = without_reaper(471);
+    assert_eq!(scene.ask(0, "CONFIG SET notify-keyspace-events KA"), "+OK");
+    let listener = scene.cluster.connect(0, 0);
+    assert!(answer(&mut scene.cluster, listener, "SUBSCRIBE __keyspace@0__:a").is_some());
+    let (string, hash) = ("SET a v PX 50", "HSET a f v, HPEXPIRE a 50 FIELDS 1 f");
+    let two_fields = "HSET a f v g v, HPEXPIRE a 50 FIELDS 1 f";
+    for (set_up, commands, expected) in [
+        (string, "SET a 1, SET a 2", "expired set set"),
+        (string, "INCR a", "expired incrby"),
+        (string, "RPUSH a x", "expired rpush"),
+        (string, "MSET a 1 b 1, MSET a 2 b 2", "expired set set"),
+        (string, "MULTI, SET a 1, DEL a, EXEC", "expired set del"),
+        (string, "EVAL redis.call('SET','a',1) 0", "expired set"),
+        (string, "BITOP AND a {a}absent", "expired"),
+        (string, "SET a 1 XX, PERSIST a", ""),
+        ("SET a v EX 50", "SET a 1", "set"),
+        (hash, "SET a 1", "hexpired del set"),
+        (two_fields, "HSET a f w", "hexpired hset"),
+    ] {
+        scene.ask(0, &format!("SET a reset, DEL a, {set_up}"));
+        scene.pass(100);
+        scene.cluster.take_received(listener);
+        scene.ask(0, commands);
+        scene.pass(100);
+        let heard = String::from_utf8(scene.cluster.take_received(listener).unwrap()).unwrap();
+        let events = Vec::from_iter(heard.lines().skip(6).step_by(7));
+        assert_eq!(events.join(" "), expected, "{commands}");
+    }
+}

@@ -71,6 +71,28 @@ fn a_read_from_a_hung_table_disk_is_answered_in_time() {
     assert_ne!(scene.cluster.node(0).expect("it runs").health(), Health::Good);
 }
 
+/// T6. The last key expires after the bound that the oracle has stored.
+#[test]
+fn keys_expire_while_a_write_waits_for_the_disk() {
+    let mut scene = small_server();
+    let keys = "SET soon v PX 500, SET rescued v PX 500, SET late v PX 4500, SET plain v, \
+                HSET hash f v g v, HPEXPIRE hash 500 FIELDS 1 f";
+    assert_eq!(scene.ask(0, keys), "+OK +OK +OK +OK :2 *1 :1");
+    set_frozen(&mut scene, true);
+    scene.send(0, "PERSIST rescued, APPEND plain w");
+    scene.pass(1_000);
+    let reads = "GET soon, MGET soon late, GET plain, HGET hash f, KEYS so*";
+    assert_eq!(scene.ask(0, reads), "$-1 *2 $-1 v v $-1 *0");
+    let reply = scene.ask(0, "GET rescued");
+    assert!(reply.starts_with("-TRYAGAIN"), "the waiting write decides whether it has expired: {reply}");
+    scene.pass(3_000);
+    assert_eq!(scene.ask(0, "GET late"), "$-1");
+
+    set_frozen(&mut scene, false);
+    scene.wait(MILLIS);
+    assert_eq!(scene.ask(0, "MGET soon late rescued plain"), "*4 $-1 $-1 v vw");
+}
+
 /// D6
 #[test]
 fn the_disk_reserve_admits_only_removals() {

@@ -170,6 +170,52 @@ fn a_leadership_returns_only_after_a_copy_in_steps() {
     assert!(scene.cluster.run_until(MILLIS, |cluster| !keys_led(cluster, 2).is_empty()));
 }
 
+/// The bytes that the replicas of a node have deleted.
+fn deleted_bytes(cluster: &mut Cluster, node: usize) -> u64 {
+    let groups = groups(cluster, node);
+    groups.ids().filter_map(|group| groups.machine(group)).map(|it| it.garbage().bytes).sum()
+}
+
+#[test]
+fn old_generations_of_the_target_are_collected_during_a_copy() {
+    let (mut scene, members) = scene();
+    groups(&mut scene.cluster, 2).set_reaping(false);
+    assert_eq!(scene.ask(0, "COPY @1 @2 REPLACE, DEL @2"), ":1 :1");
+    scene.cluster.node(0).unwrap().machines().for_each(|core| core.use_small_steps());
+    let copier = start_slowly(&mut scene, "COPY @1 @2 REPLACE");
+    let before = deleted_bytes(&mut scene.cluster, 2);
+    groups(&mut scene.cluster, 2).set_reaping(true);
+    scene.pass(2_000);
+    assert!(deleted_bytes(&mut scene.cluster, 2) > before + 900 * MEMBERS as u64);
+    assert_eq!(scene.cluster.take_received(copier), Some(Vec::new()));
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 0));
+    assert_eq!(scene.replies(copier).unwrap(), ":1");
+    check(&mut scene, 2, "@2", &members);
+}
+
+/// D6
+#[test]
+fn a_copy_ends_at_the_disk_reserve_and_its_rows_are_collected() {
+    let mut options = NodeOptions::small(1, 1, seed(428));
+    (options.shard, options.rows) = Default::default();
+    options.shard.reap_ms = 100;
+    let mut scene = Scene::of(Cluster::standalone(options), Default::default());
+    scene.wait(1_000);
+    scene.cluster.node(0).unwrap().machines().for_each(|core| core.use_small_steps());
+    let fields = String::from_iter((0..2_000).map(|number| format!(" {number} {number:_<100}")));
+    assert_eq!(scene.ask(0, &format!("HSET source{fields}")), ":2000");
+    slow_disk(&mut scene.cluster, 0, 20);
+    let copier = scene.send(0, "COPY source target");
+    scene.pass(400);
+    let before = deleted_bytes(&mut scene.cluster, 0);
+    groups(&mut scene.cluster, 0).register().set_short_of_space(true);
+    let reply = scene.replies(copier).unwrap();
+    assert!(reply.starts_with("-NOSPACE"), "{reply}");
+    scene.pass(1_000);
+    assert!(deleted_bytes(&mut scene.cluster, 0) > before + 10_000);
+    assert_eq!(scene.ask(0, "EXISTS target, HLEN source, DEL source, FLUSHALL"), ":0 :2000 :1 +OK");
+}
+
 #[test]
 fn intersections_on_other_nodes_need_few_round_trips() {
     let mut scene = Scene::new(427);

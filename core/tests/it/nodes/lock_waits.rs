@@ -75,6 +75,20 @@ fn a_scan_keeps_its_place() {
 }
 
 #[test]
+fn a_waiting_scan_holds_back_no_write() {
+    let mut scene = single_node(443, 3, [0, 2, 1]);
+    scene.cluster.node_mut(0).unwrap().pause(2, LOCKED_MILLIS);
+    let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
+    send_on(&mut scene, 1, "MSET @0 1 @1 1");
+    scene.pass(20);
+    let scanner = scene.send(0, "SET {@0}own 1, KEYS *own");
+    scene.pass(20);
+    assert_eq!(scene.ask(0, "INCR {@0}b, MSET {@0}c 1 {@2}c 2"), ":1 +OK");
+    assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the scan");
+    assert_eq!(scene.replies(scanner).unwrap(), scene.expand("+OK *1 {@0}own"));
+}
+
+#[test]
 #[cfg(debug_assertions)]
 fn bugs_of_lock_waits_are_caught() {
     for (bug, test) in [

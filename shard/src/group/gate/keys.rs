@@ -3,7 +3,7 @@
 use rustc_hash::FxHashSet;
 
 use crate::operation::Program;
-use crate::{Control, Kind, Read, ScanPosition, Slot, batches};
+use crate::{Batch, Control, Kind, Read, ScanPosition, Slot, batches};
 
 /// A set of keys, each named by its position.
 #[derive(Clone, Debug, Default)]
@@ -39,14 +39,20 @@ impl KeySet {
 
     /// The keys of all batches in an entry.
     pub fn of_entry(entry: &[u8]) -> Self {
+        Self::of_batches(batches(entry).flatten())
+    }
+
+    /// The deletion of a dead generation claims no key, because no transaction can use those rows.
+    pub fn of_batches<'a>(batches: impl Iterator<Item = Batch<'a>>) -> Self {
         let mut keys = Self::Empty;
-        for batch in batches(entry).flatten() {
+        for batch in batches {
             match batch.header.kind {
                 Kind::Commands => {
                     batch.commands().flatten().for_each(|write| keys.add(Program::Command(write)))
                 }
                 Kind::Operations | Kind::Maintenance => {
-                    batch.operations().flatten().for_each(|write| keys.add(Program::Operation(write)));
+                    let writes = batch.operations().flatten().filter(|write| !write.reclaims_rows());
+                    writes.for_each(|write| keys.add(Program::Operation(write)));
                 }
                 Kind::Control => {
                     for control in batch.controls().flatten() {

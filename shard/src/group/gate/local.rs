@@ -21,15 +21,17 @@ impl Claim {
 }
 
 impl Group {
-    /// Begins a read that is answered at once. Returns the time by which it judges expiry.
-    pub fn begin_local_read(&mut self, moment: &Moment<'_>, time_ms: u64) -> Option<u64> {
+    /// Begins a read that is answered at once. Returns the earliest and the latest time by which the
+    /// group now judges expiry.
+    pub fn begin_local_read(&mut self, moment: &Moment<'_>, time_ms: u64) -> Option<(u64, u64)> {
         let serves = self.state.refusal().or_else(|| self.elsewhere()).is_none()
             && self.gate.is_restored
             && self.machine.apply.state().tenure.serves(0);
         let is_current = self.may_read(moment.mono) && self.knows_enough(moment.mono, moment);
         (serves && (is_current || planted::is("local-read-without-lease"))).then(|| {
             self.raise_served(self.machine.apply.published());
-            self.read_time(time_ms)
+            let earliest_ms = self.read_time(time_ms);
+            (earliest_ms, self.time_past_lag(time_ms).unwrap_or(earliest_ms))
         })
     }
 

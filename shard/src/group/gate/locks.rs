@@ -20,6 +20,8 @@ pub(super) struct Request {
     pub to: ReplyTo,
     pub since: Mono,
     pub is_first: bool,
+    /// See [`Preempt`](transaction::Preempt).
+    pub preempts: bool,
     wants_timestamp: bool,
     lease_ms: u64,
     epoch: u64,
@@ -67,12 +69,6 @@ impl Group {
         })
     }
 
-    /// Whether a transaction that runs in steps has locks here.
-    pub fn has_spills(&self) -> bool {
-        self.gate.claims.iter().any(|claim| claim.admits_reads_until_ms > 0)
-            && !planted::is("spilled-rows-collected")
-    }
-
     /// Extends the lease of a running transaction. Returns its claim, unless it has lost its locks.
     pub(super) fn renew(&mut self, id: &TransactionId, now: Mono) -> Option<&mut Claim> {
         let claim = self.gate.claims.iter_mut().find(|claim| claim.is_granted_to(Some(*id)))?;
@@ -116,10 +112,20 @@ impl Group {
                 self.recall(to.core, out);
                 out.reply(to, Reply::Ok);
             }
+            Decoded::AwaitLocks(message) => {
+                self.await_locks(message, to, now, out);
+                self.admit(moment, time_ms, out);
+            }
+            Decoded::Preempt(transaction::Preempt { id }) => {
+                self.let_preempt(id);
+                out.reply(to, Reply::Ok);
+                self.admit(moment, time_ms, out);
+            }
             Decoded::Peek(peek) => self.peek(peek, (read, to), moment, time_ms, out),
             Decoded::Renew(Renew { id }) => out.reply(to, self.renew(id, now).map_or(refusal, |_| Reply::Ok)),
             Decoded::AdmitReads(transaction::AdmitReads { id, until_ms }) => {
-                let admitted = self.renew(id, now).map(|claim| claim.admits_reads_until_ms = until_ms);
+                let admitted =
+                    self.renew_for_step(id, now).map(|claim| claim.admits_reads_until_ms = until_ms);
                 out.reply(to, admitted.map_or(refusal, |()| Reply::Ok));
                 self.admit(moment, time_ms, out);
             }
@@ -231,7 +237,7 @@ impl Group {
         self.renew(id, now);
         self.admit(moment, time_ms, out);
         let lease_ms = lease_ms.min(LOCK_LEASE_MS_MAX);
-        let request = Request { to, since: now, is_first, wants_timestamp, lease_ms, epoch };
+        let request = Request { to, since: now, is_first, preempts: false, wants_timestamp, lease_ms, epoch };
         let keys = KeySet::of_positions(positions.map(|positions| positions.iter()));
         if matches!(keys, KeySet::All) && !planted::is("fences-starve-flushes") {
             self.gate.retried_until = now.plus_millis(2 * lease_ms);
@@ -320,9 +326,7 @@ impl Group {
                 self.unlock(id, out);
                 Ok(())
             }
-            Some(Decoded::Spill(transaction::Spill { id, .. })) => {
-                self.renew(id, now).filter(|claim| !claim.is_shared).map(drop).ok_or(ReplyError::TryAgain)
-            }
+            Some(Decoded::Spill(transaction::Spill { id, .. })) => self.admit_spill(id, now),
             Some(Decoded::Forget(_) | Decoded::Pin(_)) => Ok(()),
             _ => Err(ReplyError::TryAgain),
         };

@@ -6,7 +6,7 @@
 //! | rule | reason |
 //! |---|---|
 //! | a single node returns requests only after a `Recall` | a later request of the same connection may be on its way |
-//! | a request on all keys stays, and so do those of its core | a scan cannot wait as a job, and would starve |
+//! | a request on all keys that has not [stepped aside](super::whole_groups) stays, and so do those of its core | a scan cannot wait as a job, and would starve |
 //! | a member refuses each batch only once | its origin cannot take back a batch in doubt, which would starve |
 
 use pinion_wal::Mono;
@@ -15,14 +15,22 @@ use super::{Claim, KeySet, LEADER, Stage};
 use crate::group::Group;
 use crate::members::Level;
 use crate::part::Part;
-use crate::{Batch, CoreId, Displaced, Read, Replies, Reply, ReplyError, planted};
+use crate::{Batch, CoreId, Displaced, Read, Replies, Reply, ReplyError, ReplyTo, planted};
 
 /// A lock is old after this many milliseconds. Most transactions end sooner, also between regions.
-const OLD_LOCK_MS: u64 = 200;
+pub(super) const OLD_LOCK_MS: u64 = 200;
 
 impl Claim {
-    fn has_all_keys(&self) -> bool {
+    pub(super) fn has_all_keys(&self) -> bool {
         matches!(self.keys, KeySet::All) && !planted::is("scan-loses-its-place")
+    }
+
+    /// Refuses a lock request because of the old locks on these positions.
+    pub(super) fn send_back(&mut self, to: ReplyTo, positions: Vec<u64>, out: &mut dyn Replies) {
+        let mut reply = Vec::new();
+        Part::Bulk(&Vec::from_iter(positions.into_iter().flat_map(u64::to_le_bytes))).put(&mut reply);
+        out.reply(to, Reply::Nested(&reply));
+        self.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(ReplyError::LOCKED)));
     }
 }
 
@@ -49,7 +57,7 @@ impl Group {
         let old_at = |lock: &Claim| lock.locked_at.plus_millis(OLD_LOCK_MS);
         let first = locks.clone().map(old_at).min();
         if first.is_none_or(|at| now < at) {
-            self.gate.next_old_lock = self.gate.next_old_lock.into_iter().chain(first).min();
+            first.into_iter().for_each(|at| self.gate.look_again_at(at));
             return false;
         }
         let is_refused = match &claim.stage {
@@ -57,10 +65,7 @@ impl Group {
                 positions.retain(|&at| {
                     locks.clone().any(|lock| old_at(lock) <= now && lock.keys.overlaps(&KeySet::One(at)))
                 });
-                let mut reply = Vec::new();
-                Part::Bulk(&Vec::from_iter(positions.into_iter().flat_map(u64::to_le_bytes))).put(&mut reply);
-                out.reply(request.to, Reply::Nested(&reply));
-                claim.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(ReplyError::LOCKED)));
+                claim.send_back(request.to, positions, out);
                 return true;
             }
             Stage::Held { origin, batch, .. }
@@ -103,6 +108,10 @@ impl Group {
 }
 
 impl super::Gate {
+    pub(super) fn look_again_at(&mut self, at: Mono) {
+        self.next_old_lock = self.next_old_lock.into_iter().chain([at]).min();
+    }
+
     fn refuse_once(&mut self, origin: CoreId, number: u64) -> bool {
         const REMEMBERED_MAX: usize = 256;
         let is_new = !self.refused.contains(&(origin, number));

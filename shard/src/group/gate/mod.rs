@@ -21,7 +21,9 @@ mod local;
 mod locks;
 mod long_waits;
 mod peek;
+mod spills;
 mod steps;
+mod whole_groups;
 
 pub(super) use keys::KeySet;
 use std::collections::VecDeque;
@@ -29,14 +31,17 @@ use std::rc::Rc;
 
 use locks::Request;
 use pinion_wal::{LogIndex, Mono};
+pub(crate) use spills::StepLocks;
 pub(super) use steps::displace;
+use whole_groups::{Aside, Waiter};
 
 use super::backlog::Backlog;
 use super::waiting::BatchNumber;
 use super::{After, Group, Moment, refuse};
 use crate::transaction::{AppendedRows, LentRows, Standing, TransactionId};
 use crate::{
-    BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, planted,
+    BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Timestamp,
+    planted,
 };
 
 /// What a waiting claim counts against the budget of proposals, besides its bytes.
@@ -93,6 +98,10 @@ struct Claim {
     admits_reads_until_ms: u64,
     /// Whether it is a lock that has waited for such an owner.
     follows_steps: bool,
+    /// Its owner runs in steps, and all rows that it spills are newer than this.
+    spills_after: Option<Timestamp>,
+    /// How often it has [stepped aside](whole_groups), if it has only reads that walk the keyspace.
+    walk_rounds: Option<u8>,
 }
 
 enum Stage {
@@ -104,6 +113,8 @@ enum Stage {
     Granted { until: Mono, lease_ms: u64 },
     /// It lasts until this batch and this entry are applied, and then as long as its owner is prepared.
     Logged { batch: BatchNumber, index: LogIndex },
+    /// It waits for earlier claims, and holds back no later one.
+    Aside(Aside),
 }
 
 struct HeldRead {
@@ -129,6 +140,8 @@ impl Claim {
             is_patient: false,
             admits_reads_until_ms: 0,
             follows_steps: false,
+            spills_after: None,
+            walk_rounds: None,
         }
     }
 
@@ -166,7 +179,9 @@ impl Claim {
     /// When it began to wait, if somebody waits for it.
     const fn since(&self) -> Option<Mono> {
         match self.stage {
-            Stage::Held { since, .. } | Stage::Requested(Request { since, .. }) => Some(since),
+            Stage::Held { since, .. }
+            | Stage::Requested(Request { since, .. })
+            | Stage::Aside(Aside { since, .. }) => Some(since),
             Stage::Granted { .. } | Stage::Logged { .. } => None,
         }
     }
@@ -174,13 +189,13 @@ impl Claim {
     /// When its lease ends, or it has waited too long.
     fn deadline(&self, backlog: &Backlog, wait_ms_max: u64, held_ms_max: u64) -> Option<Mono> {
         match self.stage {
-            Stage::Held { since, .. } => {
+            Stage::Held { since, .. } | Stage::Aside(Aside { since, waiter: Waiter::Walk(_), .. }) => {
                 Some(backlog.start_of_limit(since).plus_millis(wait_ms_max.max(held_ms_max)))
             }
             Stage::Requested(Request { since, .. }) if self.follows_steps => {
                 Some(since.plus_millis(STEPS_WAIT_MS))
             }
-            Stage::Requested(Request { since, .. }) => {
+            Stage::Requested(Request { since, .. }) | Stage::Aside(Aside { since, .. }) => {
                 Some(backlog.start_of_limit(since).plus_millis(wait_ms_max))
             }
             Stage::Granted { until, .. } => Some(until),
@@ -202,7 +217,10 @@ impl Claim {
     fn refuse(&mut self, error: ReplyError, out: &mut dyn Replies) {
         match &self.stage {
             Stage::Held { batch: Some(batch), .. } => refuse(batch, error, out),
-            Stage::Requested(request) => out.reply(request.to, Reply::Error(error)),
+            Stage::Requested(Request { to, .. })
+            | Stage::Aside(Aside { waiter: Waiter::Session(to), .. }) => {
+                out.reply(*to, Reply::Error(error));
+            }
             _ => {}
         }
         self.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(error)));
@@ -304,8 +322,14 @@ impl Group {
             return self.read_now(read, to, after, moment, time_ms, out);
         }
         let after = if self.turned_away && after != After::Nothing { After::Proposed } else { after };
+        // A walk has a claim of its own, so that it can step aside. No later write of its connection exists.
+        if matches!(read.read(), Read::Scan { .. } | Read::DbSize { .. }) {
+            claim.attach(read, to, if after == After::Nothing { after } else { After::Proposed });
+            return self.gate.push(Claim { walk_rounds: Some(0), ..claim });
+        }
         // A read that follows a batch must stay with it. Other reads join only to keep the claims few.
-        if let Some(last) = self.gate.claims.last_mut().filter(|last| last.is_held_from(to.core)) {
+        let last = self.gate.claims.iter_mut().rfind(|claim| claim.walk_rounds.is_none());
+        if let Some(last) = last.filter(|last| last.is_held_from(to.core)) {
             last.keys.merge(claim.keys);
             self.gate.held_bytes += last.attach(read, to, after);
         } else {
@@ -316,7 +340,7 @@ impl Group {
 
     /// Whether a transaction may hold or want a key of a batch.
     pub(super) fn is_locked(&self, batch: &BatchBuf) -> bool {
-        !self.gate.is_open && !planted::is("spilled-rows-collected") && {
+        !self.gate.is_open && {
             let keys = KeySet::of_entry(batch.as_bytes());
             let is_lock = |claim: &Claim| claim.owner.is_some() && claim.keys.overlaps(&keys);
             !self.gate.is_restored || self.gate.claims.iter().any(is_lock)
@@ -390,6 +414,8 @@ impl Group {
         }
         claims.truncate(kept);
         let gate = &mut self.gate;
+        // Walks that have waited aside come back at the end.
+        claims.append(&mut gate.claims);
         gate.is_open = gate.is_restored && claims.is_empty() && moment.mono >= gate.shut_until;
         gate.claims = claims;
         gate.recount();
@@ -401,7 +427,9 @@ impl Group {
             let Standing::Prepared { positions, .. } = standing else { return None };
             let keys = KeySet::of_positions(positions.as_ref().map(|positions| positions.iter().copied()));
             let stage = Stage::Logged { batch: BatchNumber(0), index: LogIndex(0) };
-            Some(Claim { locked_at: now, ..Claim::new(keys, false, Some(*id), stage) })
+            // It may have spilled rows under an earlier leader.
+            let spills_after = Some(Timestamp::ZERO);
+            Some(Claim { locked_at: now, spills_after, ..Claim::new(keys, false, Some(*id), stage) })
         });
         self.gate.claims.splice(..0, prepared.filter(|_| !planted::is("prepared-locks-forgotten")));
         self.gate.is_restored = true;
@@ -435,6 +463,7 @@ impl Group {
                 let is_prepared = claim.owner.is_some_and(|id| transactions.is_prepared(&id));
                 return is_prepared || !self.has_applied(batch, index);
             }
+            Stage::Aside(_) => return self.advance_aside(claim, earlier, moment, out),
             Stage::Held { ref mut batch, .. } if is_free => {
                 batch.take().into_iter().for_each(|batch| self.enqueue(batch, moment.mono));
                 claim.stage = Stage::Logged { batch: self.last_batch(), index: LogIndex(0) };
@@ -448,14 +477,10 @@ impl Group {
             claim.follows_steps |= !matches!(claim.keys, KeySet::All)
                 && earlier.iter().any(|other| other.admits_reads_until_ms > 0 && other.conflicts(claim))
                 && !planted::is("steps-look-like-outage");
-            let is_overdue = claim
-                .deadline(&self.backlog, moment.wait_ms_max, self.gate.held_ms_max)
-                .is_some_and(|at| at <= moment.mono);
-            if is_overdue {
-                claim.refuse(ReplyError::TryAgain, out);
-            }
-            return !is_overdue
-                && !self.end_long_wait(claim, earlier, (moment.mono, self.latest_time_ms(time_ms)), out);
+            let times = (moment.mono, self.latest_time_ms(time_ms));
+            return !(self.refuse_if_overdue(claim, moment, out)
+                || self.make_way(claim, earlier, times, out)
+                || self.end_long_wait(claim, earlier, times, out));
         };
         for HeldRead { archive, epoch, to, after } in std::mem::take(&mut claim.reads) {
             let mut read = self.machine.apply.prepare(Read::open(&archive).expect("it was archived here"));
@@ -464,6 +489,16 @@ impl Group {
         }
         // A read that still waits may be judged by the time of a batch before it.
         stays && (claim.owner.is_some() || !claim.is_shared || !self.waiting.is_empty())
+    }
+
+    /// Refuses a claim that has waited too long. Returns whether it has.
+    fn refuse_if_overdue(&self, claim: &mut Claim, moment: &Moment<'_>, out: &mut dyn Replies) -> bool {
+        let deadline = claim.deadline(&self.backlog, moment.wait_ms_max, self.gate.held_ms_max);
+        let is_overdue = deadline.is_some_and(|at| at <= moment.mono);
+        if is_overdue {
+            claim.refuse(ReplyError::TryAgain, out);
+        }
+        is_overdue
     }
 
     /// Whether a claim has only reads, and none of them would wait after the gate.

@@ -13,7 +13,7 @@ impl Claim {
         match self.stage {
             Stage::Logged { .. } => self.owner.is_some(),
             Stage::Held { .. } => !self.is_shared,
-            Stage::Requested(_) | Stage::Granted { .. } => false,
+            Stage::Requested(_) | Stage::Granted { .. } | Stage::Aside(_) => false,
         }
     }
 }

@@ -42,7 +42,7 @@ impl Group {
         }
         self.shut_gate(now);
         let stage = Stage::Granted { until: now.plus_millis(STEP_LOCK_MS), lease_ms: STEP_LOCK_MS };
-        self.gate.push(Claim::new(KeySet::All, false, Some(OWNER), stage));
+        self.gate.push(Claim { locked_at: now, ..Claim::new(KeySet::All, false, Some(OWNER), stage) });
     }
 
     /// Proposes a step if its lock is held and nothing else is in flight. Its timestamp and its time

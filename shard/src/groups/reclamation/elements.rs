@@ -11,8 +11,12 @@
 //! The sweep also logs an [`HReap`] for each hash that may have expired fields. It logs an
 //! [`XSweep`] for each stream whose first row says that it has trimmed rows.
 //!
-//! A sweep begins only if the group may have element rows and was written to since the last one, or
-//! if a field that the last one saw has expired since.
+//! The rows that a command in steps has spilled look like a dead generation. A pass therefore skips the
+//! generations that were written under the [lock](StepLocks) of such a command. Every other generation
+//! that is dead in its snapshot stays dead, so a `Reclaim` waits for no lock on its key.
+//!
+//! A sweep begins only if the group may have element rows and was written to since the last one, if the
+//! last one skipped something, or if a field that the last one saw has expired since.
 
 use pinion_lsm::{Get, KeyRange, OwnedCell, ReadError, Tree, View};
 use pinion_wal::Mono;
@@ -20,7 +24,7 @@ use pinion_wal::task::{Class, Join, Spawner};
 
 use crate::apply::{DatabaseMap, FlushMarks};
 use crate::encoding::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
-use crate::group::Group;
+use crate::group::{Group, StepLocks};
 use crate::groups::env::Env;
 use crate::limits::{
     COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS, EXPIRED_FIELDS_PER_PASS, PAGE_BYTES_MAX,
@@ -66,6 +70,8 @@ struct Pass {
     /// The operations that delete the garbage found.
     batch: BatchBuilder,
     saw_elements: bool,
+    /// Whether it has left possible garbage in place because of a lock.
+    has_skipped: bool,
     /// The earliest deadline in the hashes that the batch leaves alone.
     fields_due_ms: Option<u64>,
     /// Where the next pass begins. `None` at the end of the keyspace.
@@ -101,11 +107,7 @@ impl Collector {
         if let Some(pass) = &self.pass {
             return pass.take().into_iter().for_each(|pass| self.conclude_pass(group, env, pass));
         }
-        // Spilled rows look like garbage. Their deletion would wait at the gate, and delay other keys of its batch.
-        if group.has_spills() {
-            self.rest = now.plus_millis(env.options.reap_ms);
-            return;
-        }
+        let Some(locks) = group.step_locks() else { return };
         // A proposal that was lost with a leadership is never published.
         let is_in_flight = group.has_proposed() && group.machine.apply.published() < self.proposed;
         let apply = &mut group.machine.apply;
@@ -122,8 +124,17 @@ impl Collector {
         let (view, marks, spawner) =
             (tree.view(snapshot), apply.state().marks().clone(), env.spawner.clone());
         let databases = apply.state().databases.clone();
-        let sweeper =
-            Sweeper { tree, view, snapshot, marks, databases, spawner, time_ms, swept_ms: self.swept_ms };
+        let sweeper = Sweeper {
+            tree,
+            view,
+            snapshot,
+            marks,
+            databases,
+            locks,
+            spawner,
+            time_ms,
+            swept_ms: self.swept_ms,
+        };
         self.pass = Some(env.spawner.spawn_join(Class::Background, sweeper.pass(from.clone())));
     }
 
@@ -133,10 +144,14 @@ impl Collector {
         let moment = env.moment(None);
         self.pass = None;
         // Client reads and the scrubber report damage.
-        let Ok(Pass { batch, saw_elements, fields_due_ms, next }) = pass else {
+        let Ok(Pass { batch, saw_elements, has_skipped, fields_due_ms, next }) = pass else {
             return self.give_up(now.plus_millis(rest_ms));
         };
         self.saw_elements |= saw_elements;
+        if has_skipped {
+            // A command that fails ends its locks without a write.
+            self.swept_at = Timestamp::ZERO;
+        }
         if let Some(due_ms) = fields_due_ms {
             let wait_ms = (due_ms + 1).saturating_sub(estimated_ms);
             let due = now.plus_millis(wait_ms.min(FIELD_WAIT_MS_MAX));
@@ -173,6 +188,7 @@ struct Sweeper {
     snapshot: Timestamp,
     marks: FlushMarks,
     databases: DatabaseMap,
+    locks: StepLocks,
     spawner: Spawner,
     time_ms: u64,
     /// Only fields that expired before this time hold the sweep at their hash.
@@ -201,6 +217,7 @@ impl Sweeper {
         let mut pass = Pass {
             batch: BatchBuilder::reuse(Vec::new()),
             saw_elements: false,
+            has_skipped: false,
             fields_due_ms: None,
             next: None,
         };
@@ -230,7 +247,15 @@ impl Sweeper {
             let is_flushed = first.at < self.marks.floor(keyspace.id, key.slot(), self.snapshot);
             let used =
                 if is_flushed { Use::Referenced } else { self.use_of(keyspace, &key, generation).await? };
-            if let Use::Expiring(deadlines, hash_bytes) = used {
+            let is_skipped = self.locks.spills_after(&key).is_some_and(|after| match used {
+                Use::Referenced => false,
+                Use::Garbage => first.at > after,
+                // Their operations would wait at the gate, and delay the other keys of the batch.
+                Use::Expiring(..) | Use::Stream => true,
+            });
+            if is_skipped {
+                pass.has_skipped = true;
+            } else if let Use::Expiring(deadlines, hash_bytes) = used {
                 if deadlines.due_ms() < self.swept_ms {
                     pass.batch.push_operation(HReap { key }.encode().as_operation());
                     // One operation may not be enough, so the next pass looks at the hash again.
@@ -335,6 +360,7 @@ mod tests {
             snapshot,
             marks: FlushMarks::default(),
             databases: DatabaseMap::default(),
+            locks: StepLocks::default(),
             spawner: spawner.clone(),
             time_ms: 0,
             swept_ms: 0,

@@ -132,9 +132,12 @@ impl Sweep {
 
     /// Logs the deletion of the keys that were found. An attempt without a timestamp asks for one.
     fn propose_reaps(&mut self, group: &mut Group, env: &Env) {
-        while let Some((database, keys)) = self.unproposed.pop_first() {
-            // After a change of leader, the keys are found again.
-            if !group.may_propose() {
+        let locks = group.step_locks().unwrap_or_default();
+        while let Some((database, mut keys)) = self.unproposed.pop_first() {
+            // A key that a command in steps has locked would hold back the others. It is found again later.
+            keys.retain(|key| locks.spills_after(&Key::new(key)).is_none());
+            // So are all keys after a change of leader.
+            if keys.is_empty() || !group.may_propose() {
                 continue;
             }
             let is_proposed = Self::propose_reap(group, env, database, &keys);

@@ -44,9 +44,9 @@ impl Journal {
         self.interest
     }
 
-    /// Whether the current command reports the keys that it creates.
-    pub const fn reports_new_keys(&self) -> bool {
-        self.current.new_keys
+    /// Whether the events of the current command depend on the rows that it replaces.
+    pub const fn depends_on_old_rows(&self) -> bool {
+        self.current.new_keys | self.current.expiry
     }
 
     /// Begins a command, or resumes one that takes several runs.

@@ -4,16 +4,19 @@
 //! was published at that timestamp; rows above it, of commands in flight, are invisible. Before it waits, it pins all that it
 //! will look at: the versions that it sees are dropped once the safe point has passed it, and FLUSHALL drops tables at once.
 
+use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use pinion_lsm::{Cell, Get, OwnedCell, Probe, Snapshot};
 
+use super::store::Place;
 use super::streamed::StreamedReplies;
 use super::{Apply, Prefetch, live};
 use crate::command::execute::Env;
 use crate::command::operation::Program;
+use crate::command::operation::hash::Deadlines;
 use crate::command::operation::transaction::Decoded;
 use crate::command::read::{Page, tell_one};
 use crate::command::tx::{self, Interrupt, Tx};
@@ -21,7 +24,7 @@ use crate::encoding::part::{array_items, reply_of};
 use crate::encoding::row::RowError;
 use crate::limits::READ_TASK_BYTES_MAX;
 use crate::{
-    Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, RowKey, Timestamp,
+    Key, Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, RowKey, Timestamp,
     TypeFilter,
 };
 
@@ -334,6 +337,36 @@ impl Apply {
         };
         self.store.recycle(tx);
         pending
+    }
+
+    /// The positions of the keys of a read that may expire within `times_ms`, or may lose a hash field.
+    /// It reads nothing from the disk.
+    #[must_use]
+    pub fn expiring_keys(&self, read: &Prepared<'_>, times_ms: Range<u64>) -> Vec<u64> {
+        let keyspace = self.state().databases.stored(Keyspace::of_database(read.database));
+        let operation = if let Read::Operation { operation } = read.read { Some(operation) } else { None };
+        // A block may select other databases.
+        let is_block = operation.is_some_and(|operation| operation.is_block());
+        let mut positions = Vec::new();
+        let mut check = |key: Key<'_>| {
+            let Place { row, hash } = Place::new(keyspace, &key);
+            let expires = |at, cell: Cell<'_>| match live(at, cell, Timestamp::ZERO, times_ms.start) {
+                Ok(Some(row)) => {
+                    row.expired(times_ms.end)
+                        || Deadlines::of_row(&row).is_some_and(|fields| fields.due_ms() < times_ms.end)
+                }
+                _ => false,
+            };
+            let found = self.tree().get(&row, hash, self.published(), expires);
+            if is_block || matches!(found, Get::Found(true) | Get::OnDisk(_)) {
+                positions.push(key.position().0);
+            }
+        };
+        match operation.and_then(|operation| operation.transaction_message()) {
+            Some(Decoded::Peek(peek)) => peek.keys.iter().for_each(|key| check(Key::new(key))),
+            _ => read.read.for_each_key(check),
+        }
+        positions
     }
 
     #[inline]

@@ -218,6 +218,7 @@ impl Store {
             seed: env.at.0,
             notifies: self.journal.interest().events,
             notifies_new_keys: self.journal.interest().new_keys,
+            notifies_expiry: self.journal.interest().expiry,
             lookups: self.lookups.clone(),
         }
     }
@@ -273,7 +274,8 @@ impl Store {
             answer(moved(key.slot()));
             return Ok(Performed::Done);
         }
-        let reads = reads || self.journal.reports_new_keys();
+        let reports_old_row = self.journal.depends_on_old_rows();
+        let reads = reads || reports_old_row;
         let Self { tree, state, cell, .. } = self;
         let mut answer = Some(answer);
         let mut value_bytes = None;
@@ -288,7 +290,11 @@ impl Store {
             false => Get::Absent,
             true => tree.get(&place.row, place.hash, Timestamp::MAX, |at, cell| {
                 let floor = state.marks().floor(place.database(), key.slot(), Timestamp::MAX);
-                live(at, cell, floor, env.time_ms).map(&mut execute)
+                live(at, cell, floor, env.time_ms).map(|row| match row {
+                    // Only a program reports the expiry of the row that it replaces.
+                    None if reports_old_row && at >= floor && cell != Cell::Tombstone => None,
+                    row => execute(row),
+                })
             }),
         };
         let write = match found {

@@ -9,6 +9,8 @@ pub struct Interest {
     pub events: bool,
     /// Whether those include `new`, for which every write must read its key.
     pub new_keys: bool,
+    /// Whether those include the expiry of keys, for which every write must read its key too.
+    pub expiry: bool,
     /// Whether it wants the other changes.
     pub keys: bool,
 }

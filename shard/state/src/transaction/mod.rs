@@ -32,7 +32,7 @@ mod timeout;
 #[doc(hidden)]
 pub use peek::{Peekable, peek};
 pub use recovery::Recovery;
-pub use session::{Session, Terms};
+pub use session::{ROUNDS_ASIDE_MAX, Session, Terms, await_locks};
 #[doc(hidden)]
 pub use timeout::postpone;
 

@@ -17,8 +17,8 @@ use crate::command::execute::Env;
 use crate::command::tx::{Context, GroupKeys, Interrupt, JobStart, Pool, Remote, Stop, Tx};
 use crate::limits::{FETCH_AHEAD_STEPS, SESSION_BYTES_MAX};
 use crate::membership::members::Level;
-use crate::operation::Operation;
-use crate::operation::transaction::{Grant, Release};
+use crate::operation::transaction::{AwaitLocks, Grant, Release};
+use crate::operation::{Operation, Sequence};
 use crate::transaction::commit::Ballot;
 use crate::transaction::{Abort, Footprint, Link};
 use crate::{BoxFuture, Key, Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
@@ -64,6 +64,7 @@ async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Resul
     let begin = || {
         let mut remote = Remote::new(link, terms.is_shared, terms.lease_ms);
         remote.yields = declared.yields && link.level() >= Level::LONG_MEMBERS;
+        remote.preempts = declared.preempts;
         remote
     };
     let mut remote = begin();
@@ -85,6 +86,25 @@ async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Resul
         first.time_ms = first.time_ms.max(time_ms);
     }
     Ok((remote, first.expect("there is a group")))
+}
+
+/// A request for whole groups waits aside this often. Then it keeps its place, so that it cannot starve.
+pub const ROUNDS_ASIDE_MAX: u8 = 2;
+
+/// Waits until the transactions have ended that now hold or await the declared keys. It takes no lock.
+///
+/// # Errors
+/// [`Abort::Unavailable`] if a group fails, or if a transaction there does not get to its end.
+pub async fn await_locks(link: &Link, declared: &Footprint, is_shared: bool) -> Result<(), Abort> {
+    let ask = |GroupKeys { group, positions, .. }| {
+        let mut packed = Vec::new();
+        let positions = positions.map(|all| Sequence::pack(all, &mut packed));
+        (group, link.ask(group, &AwaitLocks { positions, is_shared }))
+    };
+    for (group, answer) in Vec::from_iter(declared.by_group().into_iter().map(ask)) {
+        answer.await.map_err(|error| Abort::Unavailable(group, error))?;
+    }
+    Ok(())
 }
 
 fn abort_of(stop: Stop) -> Abort {
@@ -124,7 +144,9 @@ impl Session {
                 lanes: Default::default(),
                 seed: xxhash_rust::xxh3::xxh3_64(&remote.id),
                 notifies: terms.notifies,
+                // The participants add `new`. They could not judge expiry by the time of the session.
                 notifies_new_keys: false,
+                notifies_expiry: terms.notifies,
                 lookups: Default::default(),
             };
             let reservation = (!terms.is_alone).then(|| Pool::new(0).reserve(SESSION_BYTES_MAX));
@@ -303,6 +325,9 @@ impl Session {
     #[inline(never)]
     pub fn commit(mut self, until: Mono) -> BoxFuture<'static, Result<(), Abort>> {
         Box::pin(async move {
+            if self.tx.derives_events() {
+                Box::pin(self.tx.derive_events()).await.map_err(abort_of)?;
+            }
             self.check_assumptions().await?;
             let Env { at: started, time_ms, .. } = self.tx.context().env;
             let Remote { link, id, locked, .. } = self.remote();

@@ -94,7 +94,13 @@ impl Replica {
         let [_, Part::Int(at), Part::Int(existed)] = parts(&reply).collect::<Vec<_>>()[..] else {
             panic!("WATCH replies with a timestamp and a flag")
         };
-        Watched { keyspace: crate::REDIS_KEYSPACE, key, at: Timestamp(at as u64), existed: existed == 1 }
+        Watched {
+            keyspace: crate::REDIS_KEYSPACE,
+            key,
+            at: Timestamp(at as u64),
+            existed: existed > 0,
+            field_deadline_ms: (existed > 1).then_some(existed as u64),
+        }
     }
 }
 

@@ -27,20 +27,41 @@ pub struct Watched<'a> {
     pub at: Timestamp,
     /// Whether the key existed in it.
     pub existed: bool,
+    /// The first deadline among the live fields, if the key was a hash with any. It needs feature level 3.
+    pub field_deadline_ms: Option<u64>,
 }
+
+/// Takes the place of the flag `existed` if a deadline follows.
+const HAS_FIELD_DEADLINE: u8 = 2;
 
 impl<'a> Argument<'a> for Watched<'a> {
     fn put(&self, out: &mut Vec<u8>) {
-        ((self.keyspace, self.key), (self.at.0, self.existed)).put(out);
+        ((self.keyspace, self.key), self.at.0).put(out);
+        match self.field_deadline_ms {
+            Some(deadline_ms) => (HAS_FIELD_DEADLINE, deadline_ms).put(out),
+            None => self.existed.put(out),
+        }
     }
 
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
-        let ((keyspace, key), (at, existed)) = Argument::take(input)?;
-        Ok(Self { keyspace, key, at: Timestamp(at), existed })
+        let ((keyspace, key), (at, state)): (_, (u64, u8)) = Argument::take(input)?;
+        let field_deadline_ms = match state {
+            0 | 1 => None,
+            HAS_FIELD_DEADLINE => Some(u64::take(input)?),
+            _ => return Err(Malformed),
+        };
+        Ok(Self { keyspace, key, at: Timestamp(at), existed: state != 0, field_deadline_ms })
     }
 
     fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
         ((self.keyspace, self.key), (self.at.0, self.existed)).visit(each);
+    }
+}
+
+impl Operation<'_> {
+    /// Whether it is an [`Exec`].
+    pub(crate) fn is_block(&self) -> bool {
+        self.bytes().starts_with(&Exec::OPCODE)
     }
 }
 
@@ -96,7 +117,8 @@ impl Watched<'_> {
         // Expiry, FLUSHALL and SWAPDB remove a key without writing a version.
         let has_vanished = self.existed && found.live()?.is_none();
         let is_unknown = !self.existed && self.at < tx.context().safe_point;
-        if was_written || has_vanished || is_unknown {
+        let has_lost_field = self.field_deadline_ms.is_some_and(|at| at < tx.context().env.time_ms);
+        if was_written || has_vanished || is_unknown || has_lost_field {
             return Ok(true);
         }
         if tx.context().databases.swapped_at(self.keyspace.id) <= self.at {

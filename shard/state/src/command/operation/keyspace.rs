@@ -7,14 +7,16 @@ use std::collections::BTreeSet;
 
 #[doc(hidden)]
 pub use super::conditional::Comparison;
+use super::hash::{Deadlines, Hash};
 use super::{Argument, Piece, Sequence, conditional, divided};
 use crate::command::execute::bits::combine;
 use crate::command::execute::{Footprint, Write as RowWrite, as_string, execute_one};
 use crate::command::read::{longest_common_subsequence, tell_one};
-use crate::command::tx::{Class, Done, Need, Pieces, Stop, Tx, single_row_events};
+use crate::command::tx::{Class, Done, Need, Pieces, Stop, Tx, expiry_events, single_row_events};
 use crate::encoding::part::Part;
 use crate::encoding::row::Row;
 use crate::limits::{BITOP_BYTES_MAX, FLOAT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::membership::members::Level;
 use crate::{
     BitOp, Command, Expire, Key, KeyType, Keyspace, List, Malformed, Read, Reply, ReplyError, SetWhen,
     planted,
@@ -28,7 +30,7 @@ operations! {
     /// A string or keyspace read that names its keys.
     read 2 Query { read: Read<'a> } => query;
     /// WATCH. Replies with an array: the timestamp of the snapshot, then 1 or 0 for each key,
-    /// depending on whether it exists.
+    /// depending on whether it exists. From exec level 3 on, the first deadline of a live hash field replaces the 1.
     read 3 Watch { keys: Sequence<'a, Key<'a>> } => watch;
     /// MOVE, and COPY to another database. Replies 1, or 0 if the source is absent or the target stays.
     write 4 Transfer { from: Key<'a>, to: Key<'a>, database: u8, replace: bool, remove: bool } => transfer;
@@ -182,14 +184,6 @@ async fn delete(tx: &mut Tx, keys: List<'_>) -> Done {
 
 async fn reap(tx: &mut Tx, Reap { keys }: Reap<'_>) -> Done {
     reap_keys(tx, keys.iter()).await
-}
-
-/// A hash may end with its last field, before the key itself expires.
-fn expiry_events(row: Row<'_>) -> &'static [(Class, &'static str)] {
-    match row.deadline_ms() == row.expiry_ms {
-        true => &[(Class::Expired, "expired")],
-        false => &[(Class::Hash, "hexpired"), (Class::Generic, "del")],
-    }
 }
 
 /// Deletes the keys that have expired. A key that was written again since the leader saw it stays.
@@ -360,12 +354,24 @@ async fn get_many(tx: &mut Tx, keys: List<'_>) -> Done {
 async fn watch(tx: &mut Tx, Watch { keys }: Watch<'_>) -> Done {
     tx.reply(Part::Array(1 + keys.count()))?;
     tx.reply(tx.context().env.at.0.cast_signed())?;
-    tx.find_each(keys.iter(), Need::Head, |tx, _, found| {
-        let exists = found.live()?.is_some();
-        if !exists {
+    let tells_deadlines = tx.context().env.level >= Level::RELEASE_0_4.exec_level();
+    let mut seen = Vec::new();
+    tx.find_each(keys.iter(), Need::Prefix(Deadlines::VALUE_BYTES), |tx, key, found| {
+        let row = found.live()?;
+        if row.is_none() {
             tx.context().lookups.watched_absent_key.set(true);
         }
-        tx.reply(exists)
+        seen.push((key, row.map(|row| tells_deadlines && Deadlines::of_row(&row).is_some())));
+        Ok(())
     })
-    .await
+    .await?;
+    for (key, has_deadlines) in seen {
+        let deadline_ms = match has_deadlines {
+            Some(true) => Box::pin(async { Hash::open(tx, key).await?.next_deadline_ms(tx).await }).await?,
+            _ => None,
+        };
+        tx.reply(deadline_ms.map_or(has_deadlines.is_some().into(), u64::cast_signed))?;
+        tx.pace().await?;
+    }
+    Ok(())
 }

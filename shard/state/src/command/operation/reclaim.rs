@@ -28,3 +28,11 @@ async fn reclaim(tx: &mut Tx, Reclaim { key, generation, bytes, names }: Reclaim
     }
     tx.reply(Part::Ok)
 }
+
+impl super::Operation<'_> {
+    /// Whether it is a [`Reclaim`].
+    #[must_use]
+    pub fn reclaims_rows(&self) -> bool {
+        self.bytes().starts_with(&Reclaim::OPCODE)
+    }
+}

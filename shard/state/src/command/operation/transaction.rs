@@ -81,7 +81,7 @@ operations! {
         keys: Sequence<'a, &'a [u8]>,
         locked: Sequence<'a, u64>,
     } => unanswered;
-    /// A `Lock` that does not wait for old locks on single keys. It then replies with the positions that those hold.
+    /// A `Lock` that does not wait for old locks. It then replies with those of its positions that they hold.
     #[doc(hidden)]
     read 17 YieldingLock {
         id: &'a TransactionId, positions: Option<Sequence<'a, u64>>,
@@ -100,6 +100,11 @@ operations! {
     /// if the replica no longer has that reply. Without an offset, it ends the reply. It needs neither a leader nor locks.
     #[doc(hidden)]
     read 21 NextChunk { group: u64, id: u64, offset: Option<u64>, nothing: Nothing<'a> } => unanswered;
+    /// Replies when the claims have ended that a `Lock` with these arguments would wait for now. It holds back no
+    /// other request. This and the next message need feature level 3.
+    read 22 AwaitLocks { positions: Option<Sequence<'a, u64>>, is_shared: bool } => unanswered;
+    /// Follows a `Lock`, and lets it end the old locks on single keys of transactions that still run.
+    read 23 Preempt { id: &'a TransactionId } => unanswered;
 }
 
 impl<'a> Operation<'a> {

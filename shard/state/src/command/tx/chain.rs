@@ -11,9 +11,10 @@
 //! | it inherits only the rows of its own keys | it reads a key that it has not locked |
 //! | a session that logs nothing waits until its predecessors are applied | it shows a write that a crash undoes |
 
-use super::Tx;
 use super::effects::PackedRows;
 use super::remote::position;
+use super::{Source, Tx};
+use crate::encoding::key::is_element;
 use crate::planted;
 
 /// What an appended transaction writes to one group.
@@ -31,8 +32,18 @@ impl Tx {
         for (row, cell) in predecessors.iter().flat_map(|rows| rows.0.iter()) {
             if self.remote_mut().covers(position(row)) || planted::is("unlocked-rows-inherited") {
                 self.overlay.inherit(row, cell);
+                if self.context.notifies_expiry && !is_element(row) {
+                    self.remote_mut().inherited_keys.push((row.to_vec(), cell.map(<[u8]>::to_vec)));
+                }
                 self.remote_mut().awaits_proposed = !planted::is("inherited-rows-shown-early");
             }
+        }
+    }
+
+    /// Puts the inherited metadata rows into an empty overlay, which then shows the keys as the session has found them.
+    pub(super) fn show_inherited_keys(&mut self) {
+        if let Source::Remote(remote) = &self.source {
+            remote.inherited_keys.iter().for_each(|(row, cell)| self.overlay.inherit(row, cell.as_deref()));
         }
     }
 }

@@ -10,6 +10,7 @@ use super::Link;
 use crate::command::execute::Footprint as Touched;
 use crate::encoding::key::{PREFIX_BYTES, SUFFIX_BYTES};
 use crate::limits::LOCKED_KEYS_MAX;
+use crate::membership::members::Level;
 use crate::operation::{Operation, Piece};
 use crate::{Command, GroupId, Key, Keyspace, RowKind, ScanPosition};
 
@@ -34,6 +35,8 @@ pub struct Footprint {
     pub(crate) flushes: bool,
     /// See [`Footprint::let_yield`].
     pub(crate) yields: bool,
+    /// See [`Footprint::let_preempt`].
+    pub(crate) preempts: bool,
 }
 
 /// The keys of a footprint in one group.
@@ -202,6 +205,19 @@ impl Footprint {
     #[doc(hidden)]
     pub const fn let_yield(&mut self) {
         self.yields = true;
+    }
+
+    /// Whether its session would stop a whole group while it waits for an old lock, and can avoid that. It should
+    /// then [yield](Footprint::let_yield), and call [`await_locks`](crate::transaction::await_locks).
+    #[must_use]
+    pub fn waits_aside(&self, link: &Link) -> bool {
+        let is_crowded = || self.keys.len() > LOCKED_KEYS_MAX && !self.distinct().1.is_empty();
+        (!self.whole_groups.is_empty() || is_crowded()) && link.level() >= Level::RELEASE_0_4
+    }
+
+    /// Makes its session end old locks. It must be one that [waits aside](Footprint::waits_aside). Add no key afterwards.
+    pub const fn let_preempt(&mut self) {
+        self.preempts = true;
     }
 
     /// Whether it has a key at one of these positions.

@@ -9,7 +9,7 @@ use super::remote::{bulk, bulk_of, malformed};
 use super::{Abort, Footprint, GroupKeys, Link, Remote};
 use crate::encoding::part::{Part, parts};
 use crate::limits::{FETCH_AHEAD_ROWS, LOCKED_KEYS_MAX};
-use crate::operation::transaction::{Grant, Lock, YieldingLock};
+use crate::operation::transaction::{Grant, Lock, Preempt, YieldingLock};
 use crate::operation::{Operation, Sequence};
 use crate::{GroupId, Keyspace, OwnedReply, ReplyError, ScanPosition};
 
@@ -78,6 +78,9 @@ impl Remote {
                     &Lock { id, positions, is_shared, is_first, waits, wants_timestamp, lease_ms },
                 ),
             });
+            if self.preempts && waits {
+                drop(link.ask(group, &Preempt { id }));
+            }
             if lenders.binary_search(&group).is_err() {
                 self.ask_for_rows(group, &keys.rows, &mut room, &mut fetches);
                 self.ask_for_recent(group, recent, &mut fetches);

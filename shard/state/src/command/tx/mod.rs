@@ -51,7 +51,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub use chain::AppendedRows;
 pub(crate) use chunks::Chunks;
 pub(crate) use elements::{Elements, Scan};
-pub(crate) use events::{Event, single_row_events};
+pub(crate) use events::{Event, expiry_events, single_row_events};
 pub use footprint::Footprint;
 pub(crate) use footprint::GroupKeys;
 pub(crate) use gradual::Gradual;
@@ -99,6 +99,8 @@ pub(crate) struct Context {
     pub notifies: bool,
     /// Whether they include `new`, which costs a lookup for each key.
     pub notifies_new_keys: bool,
+    /// Whether they include the expiry of a key that the program replaces. That costs a lookup too.
+    pub notifies_expiry: bool,
     pub lookups: Rc<Lookups>,
 }
 
@@ -319,7 +321,7 @@ impl Tx {
             }
         };
         let result = match result {
-            Ok(()) if self.context.notifies_new_keys => Box::pin(self.notify_new_keys()).await,
+            Ok(()) if self.derives_events() => Box::pin(self.derive_events()).await,
             result => result,
         };
         self.finish(result).map(|()| self.into_outcome())

@@ -77,6 +77,13 @@ impl Overlay {
         Some((row, cell.as_deref()))
     }
 
+    /// Returns the next row after `row`, and whether this transaction has written it and not inherited it.
+    pub(super) fn row_after(&mut self, row: &[u8]) -> Option<(&[u8], bool)> {
+        let (next, written) =
+            self.rows.sorted().range::<[u8], _>((Bound::Excluded(row), Bound::Unbounded)).next()?;
+        Some((next, written.step != INHERITED))
+    }
+
     /// Returns the last write before `to`.
     pub(super) fn last_before(&mut self, to: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
         let (row, Written { cell, .. }) =

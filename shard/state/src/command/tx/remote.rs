@@ -52,6 +52,8 @@ pub(crate) struct Remote {
     pub(super) lease_ms: u64,
     /// See [`Footprint::let_yield`].
     pub yields: bool,
+    /// See [`Footprint::let_preempt`].
+    pub preempts: bool,
     pub locked: Locks,
     /// When each database was last swapped, according to the grants. It maps each number to itself.
     pub databases: DatabaseMap,
@@ -60,6 +62,8 @@ pub(crate) struct Remote {
     pub(super) loans: FxHashMap<GroupId, Weak<LentRows>>,
     /// The rows of the transactions whose locks it has [passed](super::chain). `None` if it may pass none.
     pub predecessors: Option<Vec<Rc<AppendedRows>>>,
+    /// The metadata rows that it has inherited, if it needs them for [events](Tx::derive_events).
+    pub(super) inherited_keys: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// Whether its reads hold only after the proposed entries: it has inherited a row, or may have found one expired.
     pub awaits_proposed: bool,
     /// The earliest deadline of the keys that it has found alive.
@@ -108,6 +112,8 @@ impl Remote {
             is_shared,
             lease_ms,
             yields: false,
+            preempts: false,
+            inherited_keys: Vec::new(),
             locked: Locks::default(),
             databases: DatabaseMap::default(),
             touched: Footprint::default(),

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | the session has one command | a later command could begin the same generation again, and find these rows |
 //! | every step is acknowledged before the commit | the collection lacks rows |
-//! | the garbage collector's deletions wait for locks, and a commit needs unbroken locks | the same |
+//! | the garbage collector skips the rows written under a lock, and a commit needs unbroken locks | the same |
 
 use super::remote::position;
 use super::{Abort, Done, Remote, Source, Tx};

@@ -67,8 +67,8 @@ impl Tx {
         only_key: Option<&crate::Key<'_>>,
     ) -> Result<(), Interrupt> {
         let mut result = poll_once(pin!(program.run_with(only_key, self)));
-        if result.is_ok() && self.context.notifies_new_keys {
-            result = poll_once(pin!(self.notify_new_keys()));
+        if result.is_ok() && self.derives_events() {
+            result = poll_once(pin!(self.derive_events()));
         }
         self.finish(result)
     }

@@ -44,6 +44,9 @@ fn split_name(name: &[u8]) -> Done<(Mark, &[u8])> {
 }
 
 impl Deadlines {
+    /// The length of the value in a metadata row with deadlines: the two totals, and the summary.
+    pub(crate) const VALUE_BYTES: usize = (2 + WORDS) * size_of::<u64>();
+
     /// Decodes what follows the totals in a metadata row.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         if bytes.is_empty() {
@@ -115,6 +118,18 @@ impl Deadlines {
             expired += 1;
         }
         Ok(expired)
+    }
+
+    /// The first deadline that has not passed.
+    pub(super) async fn next_ms(&self, tx: &mut Tx, large: &Large) -> Done<Option<u64>> {
+        let now_ms = tx.context().env.time_ms;
+        if self.count == 0 || self.ceiling_ms < now_ms {
+            return Ok(None);
+        }
+        let (from, to) = (row_name(self.floor.max((now_ms, 0)), b""), index_name(self.ceiling_ms + 1, b""));
+        let mut scan = tx.scan_range(&large.elements, &from, Some(&to), false)?;
+        let Some((name, _)) = scan.next(tx).await? else { return Ok(None) };
+        split_name(name).map(|((deadline_ms, _), _)| Some(deadline_ms))
     }
 
     /// Deletes at most `fields_max` expired fields, and returns their number. It raises the floor to

@@ -23,6 +23,8 @@ pub(crate) struct Hash<'k> {
     body: Body,
     /// The number of deadlines that the command has set.
     new_deadlines: u64,
+    /// Whether the command has reported `hexpired`.
+    has_reported_expiry: bool,
 }
 
 enum Body {
@@ -44,7 +46,12 @@ impl<'k> Hash<'k> {
     /// Fails with WRONGTYPE if the key holds another type.
     pub async fn open(tx: &mut Tx, key: Key<'k>) -> Done<Self> {
         let head = Head { key, kind: KeyType::Hash, expiry_ms: None };
-        let mut hash = Self { head, body: Body::Inline(Inline::default()), new_deadlines: 0 };
+        let mut hash = Self {
+            head,
+            body: Body::Inline(Inline::default()),
+            new_deadlines: 0,
+            has_reported_expiry: false,
+        };
         hash.head
             .read(tx, |large, rest| {
                 hash.body = match large {
@@ -76,6 +83,12 @@ impl<'k> Hash<'k> {
     /// Whether any field has a deadline, even one that has passed.
     pub const fn has_deadlines(&self) -> bool {
         matches!(&self.body, Body::Large(_, deadlines) if deadlines.count > 0)
+    }
+
+    /// The first deadline among the fields that have not expired.
+    pub async fn next_deadline_ms(&self, tx: &mut Tx) -> Done<Option<u64>> {
+        let Body::Large(large, deadlines) = &self.body else { return Ok(None) };
+        deadlines.next_ms(tx, large).await
     }
 
     /// Returns a field unless it is absent or has expired.
@@ -129,7 +142,11 @@ impl<'k> Hash<'k> {
         let old_deadline_ms = old.and_then(|(deadline_ms, _)| deadline_ms);
         deadlines.change(tx, large, field, old_deadline_ms, deadline_ms)?;
         self.new_deadlines += u64::from(deadline_ms.is_some());
-        Ok(old.is_none() || old_deadline_ms.is_some_and(|at| at < tx.context().env.time_ms))
+        let had_expired = old_deadline_ms.is_some_and(|at| at < tx.context().env.time_ms);
+        if had_expired && !std::mem::replace(&mut self.has_reported_expiry, true) {
+            tx.notify(Class::Hash, "hexpired", self.head.key);
+        }
+        Ok(old.is_none() || had_expired)
     }
 
     /// Removes a field, and returns whether it existed. Call [`Hash::save`] after the last change.
@@ -186,7 +203,10 @@ impl<'k> Hash<'k> {
     ) -> Done {
         let Body::Large(large, deadlines) = &mut self.body else { unreachable!("the hash has deadlines") };
         let now_ms = tx.context().env.time_ms;
-        if deadlines.due_ms() < now_ms && deadlines.reclaim(tx, large, fields_max, horizon_ms).await? > 0 {
+        if deadlines.due_ms() < now_ms
+            && deadlines.reclaim(tx, large, fields_max, horizon_ms).await? > 0
+            && !self.has_reported_expiry
+        {
             tx.notify(Class::Hash, "hexpired", self.head.key);
         }
         if let Some(event) = event {
