@@ -90,6 +90,7 @@ impl Opener for RealNode {
     ) -> Opening<TimedCore> {
         let (disk, ticks) = (Disk::new().with_keys(keys), SimTicks::new());
         let mut options = NodeOptions { world, ..NodeOptions::small(cores, DATA_GROUPS, seed) };
+        options.is_order_strict = seed % 7 >= 3;
         // Any deletion starts a full compaction soon.
         if seed.is_multiple_of(3) {
             (options.shard.reclaim_ms, options.shard.reclaim_bytes_min) = (300, 1);

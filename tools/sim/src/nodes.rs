@@ -131,6 +131,7 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
         let mut options = NodeOptions::small(rng.u16(1..=cores_max), plan.size.groups, plan.seed);
         options.shard.spreads_leaderships = plan.size.spreads;
         options.replication_factor = replication_factor(plan.seed);
+        options.is_order_strict = plan.seed % 17 >= 8;
         // Any deletion starts a full compaction soon.
         if plan.seed.is_multiple_of(3) {
             (options.shard.reclaim_ms, options.shard.reclaim_bytes_min) = (300, 1);

@@ -62,7 +62,7 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "ignored-sync-error" => &[7, 24, 75],
         "retry-failed-sync" => &[24, 75],
         "report-before-stable" => &[18],
-        "announcement-overtakes" => &[2],
+        "order-ignored" => &[2],
         "waiting-read-overtaken" => &[3],
         "replica-reads-before-apply" => &[72],
         "retry-applied-twice" => &[15],
@@ -87,7 +87,7 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
 /// Bugs of every layer that the simulator must find. `cut-record-comes-back` is not among them: it takes whole nodes some
 /// 300 seeds to meet it, and the crash points of the log find it in their first.
 #[cfg(debug_assertions)]
-const PLANTED: [&str; 10] = [
+const PLANTED: [&str; 9] = [
     "acknowledge-before-sync",
     "ignored-sync-error",
     "retry-failed-sync",
@@ -97,7 +97,6 @@ const PLANTED: [&str; 10] = [
     "report-before-stable",
     "vote-not-persisted",
     "rehome-forgets-entries",
-    "read-forgets-own-write",
 ];
 
 /// D1, D2, D5, M9: each planted bug is caught within 200 seeds. The same seeds are run without one by the test above and
@@ -331,7 +330,7 @@ fn mixed_seeds_catch_bugs_between_features() {
         ("cut-without-locks", "in the restored"),
         ("cut-link-ignored", "no progress"),
         ("time-resumes-at-ceiling", "expired early"),
-        ("announcement-overtakes", "announced before it was stored"),
+        ("order-ignored", "out of order"),
         ("retried-read-overtaken", "a read went back"),
         ("waiting-read-overtaken", "a read went back"),
         ("rerouted-wait-fails", "Blocking: no progress"),

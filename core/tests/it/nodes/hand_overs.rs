@@ -149,6 +149,7 @@ fn a_replay_of_an_adoption_finds_its_checkpoint() {
 fn no_write_overtakes_a_displaced_one() {
     let mut scene = scene_of(options(514, 3, 1));
     let (client, increment) = (scene.cluster.connect(0, 0), words(&scene.expand("INCR @2")));
+    assert_eq!(answer(&mut scene.cluster, client, "PINION ORDER RELAXED").unwrap(), "+OK\r\n");
     let mut sent = 0;
     for (request, source) in [(split(2 * QUARTER), 16), (merge(2 * QUARTER), 17)] {
         let job = scene.begin(&request);

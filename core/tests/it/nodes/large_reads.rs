@@ -23,7 +23,11 @@ fn value() -> Value {
 
 impl Scene {
     fn new() -> Self {
-        let mut options = NodeOptions { request_timeout_ms: 10_000, ..NodeOptions::small(2, 6, seed(423)) };
+        let mut options = NodeOptions {
+            request_timeout_ms: 10_000,
+            is_order_strict: false,
+            ..NodeOptions::small(2, 6, seed(423))
+        };
         (options.shard, options.rows) = Default::default();
         options.world.receive_bytes_max = 1 << 30;
         let mut cluster = Cluster::start(vec![options; 3]);
@@ -58,9 +62,9 @@ impl Scene {
         assert!(held < 22 << 20, "{held} bytes of replies");
     }
 
-    /// Lets the clients read nothing for a while.
+    /// Lets the clients read very slowly for a while.
     fn pause(&mut self, clients: &[ClusterClient], millis: u64) {
-        clients.iter().for_each(|&client| self.cluster.set_reading(client, false));
+        clients.iter().for_each(|&client| self.cluster.read_slowly(client));
         self.wait(millis);
         clients.iter().for_each(|&client| self.cluster.set_reading(client, true));
     }
@@ -151,7 +155,7 @@ fn a_short_read_of_two_groups_does_not_wait_for_room() {
     (0..2).for_each(|core| scene.cluster.node_mut(0).unwrap().machine_mut(core).set_reply_budgets(&budgets));
     for _ in 0..CLIENTS {
         let client = scene.start("GET $k");
-        scene.cluster.set_reading(client, false);
+        scene.cluster.read_slowly(client);
     }
     scene.wait(1_000);
     let bystander = scene.start("SUNION $a %a");
@@ -161,7 +165,7 @@ fn a_short_read_of_two_groups_does_not_wait_for_room() {
 
 /// O1
 #[test]
-fn reads_fail_if_clients_take_no_replies_for_long() {
+fn reads_fail_if_slow_clients_hold_the_memory_for_long() {
     let mut scene = Scene::new();
     let clients = Vec::from_iter((0..CLIENTS).map(|_| scene.start("GET $k")));
     scene.pause(&clients, 8_000);
@@ -172,6 +176,20 @@ fn reads_fail_if_clients_take_no_replies_for_long() {
         errors.iter().all(|error| matches!(error, Value::Error(text) if text.starts_with("TRYAGAIN"))),
         "{errors:?}"
     );
+}
+
+/// O11
+#[test]
+fn a_long_read_succeeds_soon_beside_clients_that_do_not_read() {
+    let mut scene = Scene::new();
+    for _ in 0..16 {
+        let client = scene.start("GET $k");
+        scene.cluster.set_reading(client, false);
+    }
+    scene.wait(100);
+    let (bystander, begun) = (scene.start("GET $k"), scene.cluster.now());
+    assert!(replies(&mut scene.cluster, bystander, 1) == [value()]);
+    assert!(scene.cluster.now() < begun.plus_millis(1_000), "from {begun:?} to {:?}", scene.cluster.now());
 }
 
 #[test]

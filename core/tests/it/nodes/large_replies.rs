@@ -59,8 +59,11 @@ impl Scene {
         self.clients.iter().for_each(|&client| self.cluster.send(client, &pops));
     }
 
+    /// Clients that are not reading still take a few bytes, so the server does not disconnect them.
     fn set_reading(&mut self, reads: bool) {
-        self.clients.iter().for_each(|&client| self.cluster.set_reading(client, reads));
+        for &client in &self.clients {
+            if reads { self.cluster.set_reading(client, true) } else { self.cluster.read_slowly(client) }
+        }
     }
 
     fn wait(&mut self, millis: u64) {

@@ -235,6 +235,7 @@ fn reads_do_not_go_back_when_only_the_first_is_retried() {
     let mut cluster = Cluster::start(vec![options; 3]);
     cluster.run_until(2 * MILLIS, |_| false);
     let (mut cluster, reader, near, (other, far)) = scene_in(cluster);
+    pipeline(&mut cluster, reader, "PINION ORDER RELAXED");
     let [holder, writer, next_holder] = [0, 0, 3 - other].map(|node| cluster.connect(node, 0));
     cluster.node_mut(other).expect("it runs").set_delay(50_000);
     let script =

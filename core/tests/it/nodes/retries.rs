@@ -22,8 +22,9 @@ impl Scene {
         let leader = (0..3).find(has_oracle).expect("the cluster serves");
         let (client, key) = (cluster.connect((leader + 1) % 3, 0), keys_led(&mut cluster, leader).remove(0));
         let mut scene = Self { cluster, client, leader, key };
-        scene.send("DEL $k");
-        scene.expect(":0");
+        // Only then does a connection have several writes in flight.
+        scene.send("PINION ORDER RELAXED; DEL $k");
+        scene.expect("+OK :0");
         scene
     }
 
@@ -102,15 +103,15 @@ fn a_write_whose_reply_was_lost_applies_once() {
     for kills_leader in [false, true] {
         let mut scene = Scene::of(spread(400));
         scene.delay_replies();
-        scene.send("RPUSH {$k}l a b; INCR $k; INCR $k; LPOP {$k}l 2");
+        scene.send("INCR $k; INCR $k");
         scene.wait(20);
         assert_eq!(scene.elsewhere("INCR $k"), ":3\r\n");
         scene.lose_replies(kills_leader);
         scene.send("INCR $k");
-        scene.expect(":2 :1 :2 a b :4");
-        assert_eq!(scene.duplicates(), 4);
+        scene.expect(":1 :2 :4");
+        assert_eq!(scene.duplicates(), 2);
         let counters = scene.cluster.node_mut(scene.client.node).expect("it runs").machine_mut(0).counters();
-        assert!(counters.requests_retried >= 4 && counters.retry_bytes == 0, "{counters:?}");
+        assert!(counters.requests_retried >= 2 && counters.retry_bytes == 0, "{counters:?}");
     }
 }
 
@@ -125,41 +126,42 @@ fn a_reply_outlasts_a_flush_and_a_restart() {
     }
 }
 
-/// The leader refuses a large write for lack of memory, and accepts the commands after it.
-fn refuse_a_write_before(commands: &str) -> Scene {
+/// The leader refuses the large second command for lack of memory, and accepts the third.
+fn refuse_second(commands: [&str; 3]) -> Scene {
     let mut scene = Scene::of(spread(401));
     (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 60));
     groups(&mut scene.cluster, scene.leader).set_proposal_bytes_max(2_000);
     scene.delay_replies();
-    scene.send("APPEND $k a");
-    scene.send(&format!("APPEND $k {}", "b".repeat(3_000)));
-    scene.send(commands);
+    commands.into_iter().for_each(|command| scene.send(command));
     scene
 }
 
 /// O8
 #[test]
 fn a_write_does_not_overtake_one_that_is_retried() {
-    refuse_a_write_before("APPEND $k c").expect(":1 :3001 :3002");
+    let large = format!("APPEND $k {}", "b".repeat(3_000));
+    refuse_second(["APPEND $k a", &large, "APPEND $k c"]).expect(":1 :3001 :3002");
 }
 
-/// O8
+/// O8: BITFIELD reads or writes, so both can belong to one relaxed run.
 #[test]
 fn a_read_sees_an_earlier_write_that_is_retried() {
-    refuse_a_write_before("STRLEN $k; MGET {$k}1 {$k}2").expect(":1 :3001 :3001 $-1 $-1");
+    let large = format!("BITFIELD $k{}", " SET u8 0 2".repeat(300));
+    refuse_second(["BITFIELD $k SET u8 0 1", &large, "BITFIELD $k GET u8 0"])
+        .expect(&format!(":0 :1{}", " :2".repeat(300)));
 }
 
 /// O8
 #[test]
 fn a_retried_read_sees_no_later_write_of_its_connection() {
     let mut scene = Scene::of(spread(402));
-    scene.send("SET $k old; GET $k");
-    scene.expect("+OK old");
+    scene.send("BITFIELD $k SET u8 0 1; BITFIELD $k GET u8 0");
+    scene.expect(":0 :1");
     scene.delay_replies();
-    scene.send("GET $k; SET $k new; GET $k");
+    scene.send("BITFIELD $k GET u8 0; BITFIELD $k SET u8 0 2; BITFIELD $k GET u8 0");
     scene.wait(20);
     scene.lose_replies(false);
-    scene.expect("old +OK new");
+    scene.expect(":1 :1 :2");
 }
 
 /// O8: the client gets the element that the leader popped for it, and takes no second one.

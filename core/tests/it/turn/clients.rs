@@ -272,7 +272,7 @@ fn monitors_see_what_clients_of_all_cores_send() {
 #[test]
 fn lines_do_not_overtake_replies() {
     let mut host = memory_node(seed(89), 3, 6, World::default(), |_| {});
-    let (client, other) = (host.connect(0), host.connect(1));
+    let (client, other) = (connect_relaxed(&mut host, 0), host.connect(1));
     let sets: Vec<u8> = (0..20).flat_map(|key| words(&format!("SET key:{key} v"))).collect();
     host.send(client, &[sets, words("MONITOR")].concat());
     for _ in 0..50 {

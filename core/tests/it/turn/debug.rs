@@ -96,7 +96,7 @@ fn expired_keys_stay_while_nobody_looks_for_them() {
     let disk = SimDisk::new(options.seed, Faults::default());
     let mut node = Node::start(disk, &options).map_err(|failed| failed.1).expect("the node starts");
     assert!(node.run_until(MILLIS, |node| node.serves()), "the node does not serve");
-    let client = node.connect(0);
+    let client = connect_relaxed(&mut node, 0);
     expect(&mut node, client, &words("DEBUG SET-ACTIVE-EXPIRE 0"), "+OK\r\n");
     let sets: Vec<u8> = (0..20).flat_map(|key| words(&format!("SET key:{key} v PX 20"))).collect();
     expect(&mut node, client, &sets, &"+OK\r\n".repeat(20));

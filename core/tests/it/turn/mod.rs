@@ -89,6 +89,13 @@ pub fn expect<O: Owner>(host: &mut SimHost<Core<O>>, client: ClientId, sent: &[u
     await_reply(host, client, expected);
 }
 
+/// Connects in the relaxed mode, in which consecutive commands with one name are outstanding together.
+pub fn connect_relaxed<O: Owner>(host: &mut SimHost<Core<O>>, core: usize) -> ClientId {
+    let client = host.connect(core);
+    expect(host, client, &words("PINION ORDER RELAXED"), "+OK\r\n");
+    client
+}
+
 /// Waits for exactly this reply.
 pub fn await_reply<O: Owner>(host: &mut SimHost<Core<O>>, client: ClientId, expected: &str) {
     host.run_until(MILLIS, |host| host.received(client).len() >= expected.len());

@@ -92,7 +92,7 @@ fn one_client_at_a_time_overdraws_the_memory_for_replies() {
     exchange(&mut host, holder, &words("GET k"));
     expect(&mut host, beside, &words("GET s"), "$5\r\nsmall\r\n");
     let refused = (0..30).take_while(|_| exchange(&mut host, other, &words("GET k")) != bulk()).count();
-    assert!((5..30).contains(&refused), "{refused} reads were refused");
+    assert!(refused <= 1, "{refused} reads were refused");
     assert_eq!(host.machines().map(|core| core.counters().clients_cut).sum::<u64>(), 1);
 }
 
@@ -105,23 +105,19 @@ fn a_reply_from_several_groups_beyond_the_limit_gets_a_final_error() {
     assert!(reply.starts_with("-TOOLONG the reply would exceed 64 MiB"), "{reply:.80}");
 }
 
-/// The reads that follow a write run together when it is applied, whatever their size.
+/// The reads of another core are answered together, whatever their size.
 #[test]
 fn a_pipeline_whose_replies_were_refused_succeeds_when_it_is_repeated() {
     const READS: usize = 48;
-    let mut host = small_node(seed(174), 1, 1);
-    let client = host.connect(0);
+    let mut host = small_node(seed(174), 2, 1);
+    let client = connect_relaxed(&mut host, 1);
     expect(&mut host, client, &set("k"), "+OK\r\n");
-    let pipeline = [words("SET s 1"), words("GET k").repeat(READS)].concat();
-    host.machine_mut(0).owner_mut().held = true;
-    exchange(&mut host, client, &pipeline);
-    host.machine_mut(0).owner_mut().held = false;
-    assert!(exchange(&mut host, client, &words("PING")).ends_with("try again later\r\n+PONG\r\n"));
-    host.machine_mut(0).owner_mut().held = true;
-    exchange(&mut host, client, &pipeline);
-    host.machine_mut(0).owner_mut().held = false;
-    let replies = exchange(&mut host, client, &words("PING"));
-    assert_eq!(replies.len(), "+OK\r\n+PONG\r\n".len() + READS * bulk().len());
+    let pipeline = words("GET k").repeat(READS);
+    host.pause(0, 100);
+    assert!(exchange(&mut host, client, &pipeline).contains("-TRYAGAIN"));
+    expect(&mut host, client, &words("PING"), "+PONG\r\n");
+    host.pause(0, 100);
+    assert_eq!(exchange(&mut host, client, &pipeline).len(), READS * bulk().len());
 }
 
 #[test]

@@ -16,20 +16,17 @@ fn caught(bug: &'static str, check: fn()) {
     });
 }
 
+/// BITFIELD reads or writes, so both can belong to one relaxed run.
 fn pipeline_of_one_key() {
-    let mut host = memory_node(seed(41), 2, 4, World::default(), |_| {});
-    let client = host.connect(0);
-    expect(
-        &mut host,
-        client,
-        &["SET k 1", "GET k", "SET k 2", "GET k"].map(words).concat(),
-        "+OK\r\n$1\r\n1\r\n+OK\r\n$1\r\n2\r\n",
-    );
+    let mut node = super::node::fresh(&pinion_core::host::sim::NodeOptions::small(2, 4, seed(41)));
+    let client = connect_relaxed(&mut node, 0);
+    let pipeline = ["BITFIELD k SET u8 0 1", "BITFIELD k GET u8 0"].map(words).concat();
+    expect(&mut node, client, &pipeline, "*1\r\n:0\r\n*1\r\n:1\r\n");
 }
 
 fn pipeline_over_all_cores() {
     let mut host = memory_node(seed(42), 3, 6, World::default(), |_| {});
-    let client = host.connect(0);
+    let client = connect_relaxed(&mut host, 0);
     let pipeline: Vec<u8> =
         (0..30).flat_map(|number| words(&format!("INCRBY key:{number} {number}"))).collect();
     let expected: String = (0..30).map(|number| format!(":{number}\r\n")).collect();

@@ -41,7 +41,7 @@ fn longest_ms(host: &SimHost<Core<MemoryGroups>>, name: &str) -> Option<u64> {
 #[test]
 fn each_request_of_a_turn_has_its_own_receive_wait() {
     let mut host = node(true);
-    let (early, late) = (host.connect(0), host.connect(0));
+    let (early, late) = (connect_relaxed(&mut host, 0), host.connect(0));
     // These fill the list of the slowest, with stages that take longer than those of a lone GET.
     expect(&mut host, early, &words("SET k v").repeat(2 * SLOWEST_MAX), &"+OK\r\n".repeat(2 * SLOWEST_MAX));
     host.pass_time(host.now().mono.plus_millis(100));

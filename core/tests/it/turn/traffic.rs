@@ -42,11 +42,16 @@ fn hot_keys(node: &mut Node, login: &str) -> String {
 #[test]
 fn every_path_is_sampled_once_by_key() {
     let mut node = fresh(&options(2));
-    let replies = run(
-        &mut node,
-        "SET plain 1, GET plain, GET plain, HSET hash f v, HGET hash f, MULTI, INCR block, EXEC, MSET a 1 b 2, \
-         MGET c d, EVAL return(redis.call('incr',KEYS[1])) 1 script, SELECT 3, SET other 1, GET other",
-    );
+    // In one long pipeline, the commands would share a transaction, in which each key counts once.
+    let pipelines = [
+        "SET plain 1, GET plain, GET plain",
+        "HSET hash f v, HGET hash f",
+        "MULTI, INCR block, EXEC",
+        "MSET a 1 b 2, MGET c d",
+        "EVAL return(redis.call('incr',KEYS[1])) 1 script",
+        "SELECT 3, SET other 1, GET other",
+    ];
+    let replies = pipelines.map(|pipeline| run(&mut node, pipeline)).concat();
     assert!(!replies.contains(" -ERR"), "{replies}");
     pass_window(&mut node);
     let keys = hot_keys(&mut node, "PING");

@@ -387,6 +387,13 @@ impl Cluster {
         }
     }
 
+    /// Makes a client read so slowly that no send completes.
+    pub fn read_slowly(&mut self, client: ClusterClient) {
+        if let Some(node) = self.node_of(client) {
+            node.read_slowly(client.client);
+        }
+    }
+
     /// Takes what a client has received; `None`: its connection is gone.
     pub fn take_received(&mut self, client: ClusterClient) -> Option<Vec<u8>> {
         let member = &mut self.members[client.node];

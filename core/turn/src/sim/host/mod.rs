@@ -316,7 +316,12 @@ impl<M: Machine> SimHost<M> {
 
     /// Whether a client reads. While it does not, what is sent to it stays with the server.
     pub fn set_reading(&mut self, client: ClientId, reading: bool) {
-        self.wires[client.0].reading = reading;
+        (self.wires[client.0].reading, self.wires[client.0].trickles) = (reading, false);
+    }
+
+    /// Makes a client read so slowly that no send completes, until the next [`Self::set_reading`].
+    pub fn read_slowly(&mut self, client: ClientId) {
+        (self.wires[client.0].reading, self.wires[client.0].trickles) = (false, true);
     }
 
     /// Lets a client that [does not read](Self::set_reading) take the oldest send that waits for it.

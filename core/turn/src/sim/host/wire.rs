@@ -22,6 +22,8 @@ pub(super) struct Wire {
     pub reading: bool,
     /// It takes one send, though it is not reading.
     pub reads_once: bool,
+    /// While it is not reading, it still takes a few bytes between any two probes.
+    pub trickles: bool,
     pub paused: bool,
     /// Bytes that the client had read when the server last asked.
     pub read_before: u64,
@@ -50,6 +52,7 @@ impl Wire {
             received: Vec::new(),
             reading: true,
             reads_once: false,
+            trickles: false,
             paused: false,
             read_before: 0,
             read_bytes: 0,
@@ -92,7 +95,7 @@ impl Wire {
     /// Breaks the connection if its client has read nothing since the last call; answers whether it did.
     pub fn break_if_idle(&mut self) -> bool {
         let read_before = std::mem::replace(&mut self.read_before, self.read_bytes);
-        let idle = read_before == self.read_bytes && !self.unread.is_empty();
+        let idle = read_before == self.read_bytes && !self.unread.is_empty() && !self.trickles;
         if self.broken || self.closing.is_some() || !idle {
             return false;
         }

@@ -28,6 +28,7 @@ pub(super) async fn pipeline(world: &World, round: u64) -> Outcome {
     let fills = matches!(world.scene().fault, Some(Fault::FullDisk | Fault::FullTables));
     let (mut client, bytes) = (world.connect()?, world.draw(..if fills { 16_000 } else { 300 }) as usize);
     let (value, keys) = (format!("{round:-<bytes$}"), (0..6).map(|key| format!("key:{round}:{key}")));
+    client.expect(world.draw_order(), "OK").await?;
     keys.clone().for_each(|key| client.send(&format!("INCR {key}; INCR {key}; GET {key}")));
     keys.clone().for_each(|key| client.send(&format!("SET {key} {value}")));
     for _ in keys.clone() {

@@ -110,7 +110,9 @@ pub(super) async fn monotonic_reads(world: &World, round: u64) -> Outcome {
     let (mut reader, mut writers) = (world.connect()?, Vec::new());
     let (reads, pause_ms) = [(12, 1), (12, 4), (40, 2), (12, 300)][world.draw(..4) as usize];
     // A replica refuses the read of a locked key, so that it is sent again.
-    reader.call(if reads > 12 || world.draw(..2) == 0 { "PINION READS REPLICA" } else { "PING" }).await?;
+    reader
+        .call(if reads > 12 || world.draw(..2) == 0 { "PINION READS REPLICA" } else { world.draw_order() })
+        .await?;
     for _ in 0..reads {
         reader.send("GET counter");
         let mut writer = world.connect()?;
