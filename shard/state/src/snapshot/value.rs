@@ -71,6 +71,7 @@ impl<'a> LiveKey<'a> {
             seed: 0,
             notifies: false,
             notifies_new_keys: false,
+            notifies_expiry: false,
             lookups: Default::default(),
         };
         let mut tx = Tx::pinned(empty_tree, context, None);
