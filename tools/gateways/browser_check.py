@@ -116,7 +116,12 @@ class Page:
         return self.fetch("POST", form["url"], content, fields=form["fields"])
 
     def check_blocked(
-        self, method: str, url: str, content: bytes | None = None, headers: dict[str, str] | None = None
+        self,
+        method: str,
+        url: str,
+        content: bytes | None = None,
+        headers: dict[str, str] | None = None,
+        fields: dict[str, str] | None = None,
     ) -> None:
         """A page cannot tell CORS from a network failure, but the console of the browser can."""
 
@@ -124,7 +129,7 @@ class Page:
             return self.log.read_text(errors="replace").count("has been blocked by CORS policy")
 
         before = count_blocked()
-        result = self.send(method, url, content, headers or {}, None)
+        result = self.send(method, url, content, headers or {}, fields)
         assert "error" in result, f"{method} {url} from {self.origin} was not blocked: status {result['status']}"
         until(f"the browser blames CORS for {method} {url}", lambda: count_blocked() > before)
 
@@ -186,14 +191,23 @@ def check_readable_errors(page: Page, bucket: Bucket) -> None:
     assert bucket.keys() == before
 
 
+def check_shut_out(page: Page, bucket: Bucket) -> None:
+    """The browser sends the GET and the form without a preflight."""
+    bucket.s3.put_object(Bucket=bucket.name, Key="kept", Body=PHOTO)
+    before, form = bucket.keys(), bucket.form("refused/")
+    page.check_blocked("GET", bucket.url("get_object", "kept"))
+    page.check_blocked("DELETE", bucket.url("delete_object", "kept"))
+    page.check_blocked("PUT", bucket.upload_url("refused"), b"photo", PNG)
+    page.check_blocked("POST", form["url"], b"photo", fields=form["fields"])
+    assert bucket.keys() == before
+
+
 def check_without_rules(app: Page, node: Node) -> None:
     bucket = new_bucket(node, "no-rules")
-    check_transfers(app, bucket, "v4/")
-    check_transfers(app, Bucket(node, bucket.name, signature="s3"), "v2/")
-    check_readable_errors(app, bucket)
+    check_shut_out(app, bucket)
 
     bucket.s3.put_bucket_acl(Bucket=bucket.name, ACL="public-read")
-    unsigned = f"{node.endpoints['s3']}/{bucket.name}/v4/put"
+    unsigned = f"{node.endpoints['s3']}/{bucket.name}/kept"
     app.check_blocked("GET", unsigned)
     bucket.allow(app.origin)
     assert app.fetch("GET", unsigned).content == PHOTO
@@ -203,28 +217,32 @@ def check_with_rules(app: Page, other: Page, nodes: list[Node]) -> None:
     """One node gets the rules, and another one the requests of the pages."""
     new_bucket(nodes[0], "rules").allow(app.origin)
     bucket = Bucket(nodes[1], "rules")
-    check_transfers(app, bucket, "app/")
+    check_transfers(app, bucket, "v4/")
+    check_transfers(app, Bucket(nodes[1], bucket.name, signature="s3"), "v2/")
     check_readable_errors(app, bucket)
     response = app.fetch("PUT", bucket.upload_url("exposed"), PHOTO, PNG)
     assert response.headers["etag"] == ETAG and "x-amz-request-id" not in response.headers, response
 
+    check_shut_out(other, bucket)
     before = bucket.keys()
-    other.check_blocked("GET", bucket.url("get_object", "exposed"))
-    other.check_blocked("PUT", bucket.upload_url("wrong-origin"), PHOTO, PNG)
     app.check_blocked("DELETE", bucket.url("delete_object", "exposed"))
     app.check_blocked("PUT", bucket.upload_url("wrong-header"), PHOTO, PNG | {"X-Trace": "1"})
     assert bucket.keys() == before
 
     nodes[2].client("s3").delete_bucket_cors(Bucket=bucket.name)
+    check_shut_out(app, bucket)
+    bucket.allow("*")
     check_transfers(other, bucket, "other/")
 
 
-def check_without_access_keys(app: Page, node: Node) -> None:
-    """Such a server cannot verify signatures, so a rule must name the origin in full."""
+def check_without_access_keys(app: Page, local: Page, node: Node) -> None:
+    """Such a server cannot verify signatures, so a rule must name a remote origin in full."""
     bucket = new_bucket(node, "no-keys")
+    check_shut_out(local, bucket)
     bucket.allow("*")
     assert app.post(bucket.form("refused/"), b"photo").status == 403
-    assert not bucket.keys()
+    assert bucket.keys() == {"kept"}
+    check_transfers(local, bucket, "local/")
     bucket.allow(app.origin)
     check_transfers(app, bucket, "app/")
 
@@ -236,9 +254,9 @@ def main() -> None:
             check_without_rules(app, nodes[0])
             check_with_rules(app, other, nodes)
         with start_nodes("open", 1, has_access_keys=False) as (node,):
-            check_without_access_keys(app, node)
+            check_without_access_keys(app, Page(stack, "127.0.0.1"), node)
         version = re.findall(r"Chromium \S+", run("chromium", "--version"))[0]
-    print(f"{version}: presigned URLs, forms and CORS rules work across origins")
+    print(f"{version}: presigned URLs and forms work across origins only with CORS rules")
 
 
 if __name__ == "__main__":

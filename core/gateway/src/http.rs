@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
-use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,7 +14,6 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::http::uri::Authority;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -24,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::Directory;
+use crate::browser::{foreign_origin, is_for_loopback};
 use crate::pool::{Pool, Reservation};
 use crate::service::{Refusal, Request, Server, Service, Socket};
 use crate::signature::Signature;
@@ -53,24 +52,6 @@ pub struct Front<S> {
     directory: Box<dyn Directory>,
     observer: Observer,
     memory: Pool,
-}
-
-/// The host that a request names, in lowercase and without the port.
-pub(crate) fn host_of(head: &Parts) -> String {
-    let host =
-        head.headers.get(hyper::header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    host.as_ref().map_or("", |host| host.host().trim_matches(['[', ']'])).to_ascii_lowercase()
-}
-
-/// Whether the client has named this machine. A web page whose own name resolves to loopback has not.
-pub(crate) fn is_for_loopback(head: &Parts) -> bool {
-    is_loopback(&host_of(head))
-}
-
-/// Whether a host name or address always means this machine.
-pub(crate) fn is_loopback(host: &str) -> bool {
-    let host = host.trim_matches(['[', ']']);
-    host.rsplit('.').next() == Some("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 /// In the extensions of a request. Its sender is dropped when the connection should make room for another.
@@ -187,7 +168,9 @@ impl<S: Service> Front<S> {
         if !self.directory.confirm().await {
             return Err(Refusal::Overloaded);
         }
-        let (caller, signed) = match self.directory.anyone().filter(|_| is_for_loopback(head)) {
+        // A browser adds the header by itself if another program on this port has once asked for a password.
+        let is_local = |_: &_| is_for_loopback(head) && foreign_origin(head).is_none();
+        let (caller, signed) = match self.directory.anyone().filter(is_local) {
             Some(caller) => (caller, None),
             None => {
                 let signature = Signature::of(head, S::NAME, self.store.now_ms())?;

@@ -12,11 +12,13 @@
 //! | [`access`] | access keys, and what their users may do |
 //! | [`signature`] | AWS Signature Version 4 |
 //! | [`http`] | connections, limits and authentication |
+//! | `browser` | recognizes the requests of web pages |
 //! | [`pool`] | the memory that the gateways of a node share |
 //! | [`memory`] | a host without a cluster, for tests |
 
 pub mod access;
 pub mod blobs;
+mod browser;
 mod codec;
 // Shared as source, so that a change in the log does not rebuild the gateways.
 #[path = "../../../wal/src/collect.rs"]

@@ -47,7 +47,7 @@ use futures_util::future::{Either, LocalBoxFuture, join, select};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use hyper::body::{Frame, Incoming};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
@@ -216,6 +216,12 @@ impl Grpc {
         connection: Rc<Connection>,
         begun: Instant,
     ) -> Result<Response, Status> {
+        // Every POST of a browser has this header. The authority is masked, so it cannot reveal DNS rebinding.
+        if request.headers().contains_key(ORIGIN) && self.directory.anyone().is_some() {
+            return Err(Status::permission_denied(
+                "a server without a password takes no calls from web pages. Set requirepass or access-keys-file",
+            ));
+        }
         let credentials = request.headers().get(AUTHORIZATION).cloned();
         self.authorize(credentials.as_ref(), method.access).await?;
         let deadline =

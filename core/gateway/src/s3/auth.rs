@@ -1,15 +1,17 @@
 //! Finds the user of a request.
 
+use std::net::IpAddr;
+
 use hyper::header::{HeaderName, HeaderValue};
 
 use super::S3;
-use super::cors::UNTRUSTED;
+use super::cors::{Sender, UNTRUSTED};
 use super::fault::{Code, Fault, Result};
 use super::payload::{BODY_HASH, UNSIGNED};
 use super::request::Request;
 use super::signature_v2::{KEY_ID, SignedUrl};
 use crate::access::Caller;
-use crate::http::is_for_loopback;
+use crate::browser::{host_of, is_for_loopback};
 use crate::service::Refusal;
 use crate::signature::{Chain, Signature};
 
@@ -30,7 +32,7 @@ fn url_fault(refusal: Refusal) -> Fault {
 }
 
 /// Whether its URL claims a signature. Such a request is never anonymous.
-pub fn is_presigned(request: &Request) -> bool {
+fn is_presigned(request: &Request) -> bool {
     URL_PARAMETERS.iter().chain([&KEY_ID]).any(|name| request.query.contains_key(*name))
 }
 
@@ -50,11 +52,19 @@ fn move_parameters_to_headers(request: &mut Request) -> Result<()> {
 impl S3 {
     /// The user of a request, if the server accepts any credentials from its sender.
     fn anyone(&self, request: &Request) -> Option<Caller> {
-        // Any web page can make a browser send a made-up signature in a URL or a form. A header needs a preflight.
-        let is_from_page = request.header("authorization").is_none()
-            && !request.is_from_trusted_page
-            && (request.header("origin").is_some() || request.header("sec-fetch-site") == Some("cross-site"));
-        self.directory.anyone().filter(|_| is_for_loopback(&request.head) && !is_from_page)
+        let anyone = self.directory.anyone().filter(|_| is_for_loopback(&request.head))?;
+        match request.sender {
+            Sender::Client => Some(anyone),
+            // The rule of one bucket must not let a page copy from another.
+            Sender::TrustedPage => {
+                let bucket = format!("s3:{}", request.bucket);
+                let name = anyone.name.clone();
+                Some(Caller::new(name, move |right, resource| {
+                    resource == bucket && anyone.may(right, resource)
+                }))
+            }
+            Sender::Page => None,
+        }
     }
 
     /// The user of an access key, and what `verify` makes of its secret unless any credentials are accepted.
@@ -67,12 +77,26 @@ impl S3 {
         if let Some(caller) = self.anyone(request) {
             return Ok((caller, None));
         }
-        let unknown = || match self.directory.anyone() {
-            Some(_) if is_for_loopback(&request.head) => Code::InvalidAccessKeyId.with(UNTRUSTED),
-            _ => Refusal::UnknownKey.into(),
+        let unknown = || match self.is_open_for(request) {
+            true => Code::InvalidAccessKeyId.with(UNTRUSTED),
+            false => Refusal::UnknownKey.into(),
         };
         let (secret, caller) = self.directory.find(key_id).ok_or_else(unknown)?;
         Ok((caller, Some(verify(&secret)?)))
+    }
+
+    /// Defeats DNS rebinding, in which a site points its own name at a developer's server to read the public
+    /// buckets. A server with keys may be reached under names that it does not know.
+    fn check_anonymous_host(&self, request: &Request) -> Result<()> {
+        let host = host_of(&request.head);
+        let is_own = request.header("host").is_none()
+            || request.is_virtual_hosted
+            || self.domains.contains(&host)
+            || host.parse::<IpAddr>().is_ok();
+        Code::AccessDenied.unless(
+            is_own || self.directory.anyone().is_none(),
+            "A server without access keys does not serve this host name. Use localhost, or add it to s3-domains",
+        )
     }
 
     /// Sets the caller, unless the request is anonymous. Returns what verifies the chunks of its body.
@@ -80,7 +104,7 @@ impl S3 {
         let (head, now_ms) = (&request.head, self.store.now_ms());
         let (is_presigned, anyone) = (is_presigned(request), self.anyone(request));
         let (signature, body_hash) = match (request.header("authorization").is_some(), is_presigned) {
-            (false, false) => return Ok(None),
+            (false, false) => return self.check_anonymous_host(request).map(|()| None),
             (true, true) => return Err(Code::InvalidArgument.with("Sign either the URL or the headers")),
             (true, false) if anyone.is_some() => {
                 request.caller = anyone;

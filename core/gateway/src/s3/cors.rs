@@ -2,30 +2,42 @@
 //!
 //! | Invariant | Why |
 //! |---|---|
-//! | Without rules, only requests with a signature in their URL or form are allowed. | Such a request has no right that the page could borrow from its browser's network. |
+//! | A page of another origin reads a response only if a rule allows it. | Its browser can reach networks that its site cannot. |
+//! | It changes something only if a rule allows it. | A POST needs no preflight, so the browser does not stop it. |
 //! | A server that accepts any credentials takes them only from a trusted page. | Any other site could read and change a developer's buckets. |
 //!
-//! A page is *trusted* if it comes from loopback, or if the matching rule names its origin without a wildcard.
+//! A page is *trusted* if a rule matches it, and the rule names its origin without a wildcard or the page comes
+//! from loopback.
 
 use hyper::Uri;
 use hyper::header::HeaderName;
 
 use super::S3;
-use super::auth::is_presigned;
 use super::fault::{Code, Result};
 use super::reply::Reply;
 use super::request::{Request, decimal};
 use super::settings::CORS;
 use super::xml::{Element, malformed};
-use crate::http::{is_for_loopback, is_loopback};
+use crate::browser::{foreign_origin, is_for_loopback, is_loopback};
 
 const RULES_MAX: usize = 100;
 /// The headers that a preflight may ask for.
 const HEADERS_MAX: usize = 100;
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 /// The remedy for a page that is not trusted.
-pub const UNTRUSTED: &str = "A server without access keys serves only pages from localhost, and origins that a \
-    CORS rule names without a wildcard. Name this origin, or set access-keys-file";
+pub const UNTRUSTED: &str = "A server without access keys serves a web page only if a CORS rule of the bucket names \
+    its origin without a wildcard. Name this origin with PutBucketCors, or set access-keys-file";
+const NO_RULE: &str = "No CORS rule of the bucket allows this origin, method and headers. Use PutBucketCors";
+
+/// What has caused a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Sender {
+    /// A program, a browser's address bar, or a page of the gateway's own origin.
+    Client,
+    TrustedPage,
+    /// Any other page.
+    Page,
+}
 
 pub struct Rule<'a> {
     origins: Vec<&'a str>,
@@ -75,17 +87,6 @@ impl<'a> Rule<'a> {
         })
     }
 
-    /// The rule for signed URLs and forms in a bucket without rules.
-    fn for_signed() -> Self {
-        Self {
-            origins: vec!["*"],
-            methods: METHODS.into(),
-            headers: vec!["*"],
-            exposed: vec!["ETag", "*"],
-            max_age: None,
-        }
-    }
-
     fn allows(&self, origin: &str, method: &str, headers: &[String]) -> bool {
         let has = |patterns: &[&str], text: &str| patterns.iter().any(|pattern| matches(pattern, text));
         self.methods.contains(&method)
@@ -104,7 +105,10 @@ impl<'a> Rule<'a> {
             ("access-control-expose-headers", self.exposed.join(", ")),
             ("access-control-max-age", self.max_age.map(|seconds| seconds.to_string()).unwrap_or_default()),
         ];
-        Grant { headers, is_named }
+        let is_local = origin
+            .parse::<Uri>()
+            .is_ok_and(|uri| uri.scheme().is_some() && uri.host().is_some_and(is_loopback));
+        Grant { headers, is_trusted: is_named || is_local }
     }
 }
 
@@ -128,17 +132,10 @@ fn matches(pattern: &str, text: &str) -> bool {
 pub struct Grant {
     /// An empty value is not sent.
     headers: Vec<(&'static str, String)>,
-    is_named: bool,
+    is_trusted: bool,
 }
 
 impl Grant {
-    pub fn trusts(&self, request: &Request) -> bool {
-        let origin = request.header("origin").and_then(|origin| origin.parse::<Uri>().ok());
-        self.is_named
-            || origin
-                .is_some_and(|origin| origin.scheme().is_some() && origin.host().is_some_and(is_loopback))
-    }
-
     pub fn add_to(self, reply: Reply) -> Reply {
         let headers = self.headers.into_iter().filter(|(_, value)| !value.is_empty());
         headers.fold(reply, |reply, (name, value)| reply.header(name, value))
@@ -147,33 +144,50 @@ impl Grant {
 
 impl S3 {
     /// What the first matching rule allows.
-    pub(super) async fn grant(
+    async fn grant(
         &self,
-        request: &Request,
+        bucket: &str,
+        origin: &str,
         method: &str,
         headers: &[String],
     ) -> Result<Option<Grant>> {
-        let Some(origin) = request.header("origin").filter(|_| !request.bucket.is_empty()) else {
-            return Ok(None);
-        };
-        let stored = match self.catalog.find(&request.bucket).await? {
-            Some(bucket) => self.find_setting(&CORS, bucket.id).await?,
-            None => None,
-        };
-        let document = stored.map(|value| CORS.parse(&value)).transpose()?;
-        let is_form = method == "POST" && request.key.is_empty() && request.query.is_empty();
-        let is_signed =
-            (is_form || is_presigned(request)) && headers.iter().all(|name| name != "authorization");
-        let rules = match &document {
-            Some(document) => rules(document)?,
-            None => Vec::from_iter(is_signed.then(Rule::for_signed)),
-        };
+        let bucket = if bucket.is_empty() { None } else { self.catalog.find(bucket).await? };
+        let Some(bucket) = bucket else { return Ok(None) };
+        let Some(stored) = self.find_setting(&CORS, bucket.id).await? else { return Ok(None) };
+        let document = CORS.parse(&stored)?;
+        let rules = rules(&document)?;
         Ok(rules.iter().find(|rule| rule.allows(origin, method, headers)).map(|rule| rule.grant(origin)))
     }
 
+    /// Refuses a change by a page that no rule allows. Sets `grant` to the headers for the response.
+    pub(super) async fn admit_sender(&self, request: &Request, grant: &mut Grant) -> Result<Sender> {
+        let (foreign, method) = (foreign_origin(&request.head), request.head.method.as_str());
+        // With access keys, an image or a link needs only its signature or a public bucket.
+        let origin = request.header("origin").or(foreign.filter(|_| self.is_open_for(request)));
+        let found = match origin {
+            Some(origin) => Box::pin(self.grant(&request.bucket, origin, method, &[])).await?,
+            None => None,
+        };
+        let is_allowed =
+            found.is_some() || request.head.method.is_safe() || request.header("origin").is_none();
+        Code::AccessForbidden.unless(is_allowed || foreign.is_none(), NO_RULE)?;
+        let sender = match &found {
+            _ if foreign.is_none() => Sender::Client,
+            Some(found) if found.is_trusted => Sender::TrustedPage,
+            _ => Sender::Page,
+        };
+        *grant = found.filter(|_| request.header("origin").is_some()).unwrap_or_default();
+        Ok(sender)
+    }
+
+    /// Whether a program could send this request with any credentials.
+    pub(super) fn is_open_for(&self, request: &Request) -> bool {
+        is_for_loopback(&request.head) && self.directory.anyone().is_some()
+    }
+
     pub(super) async fn preflight(&self, request: &Request) -> Result<Reply> {
-        let method = request.header("origin").and(request.header("access-control-request-method"));
-        let method = method.ok_or_else(|| {
+        let asked = request.header("origin").zip(request.header("access-control-request-method"));
+        let (origin, method) = asked.ok_or_else(|| {
             Code::BadRequest.with("A preflight needs Origin and Access-Control-Request-Method")
         })?;
         let lists = request.head.headers.get_all("access-control-request-headers").iter();
@@ -189,13 +203,11 @@ impl S3 {
             headers.len() <= HEADERS_MAX && headers.iter().all(|name| name != "*"),
             "A preflight may name at most 100 headers, and no wildcard",
         )?;
-        let mut grant = self.grant(request, method, &headers).await?.ok_or_else(|| {
-            Code::AccessForbidden
-                .with("No CORS rule of the bucket allows this origin, method and headers. Use PutBucketCors")
-        })?;
-        let is_open = is_for_loopback(&request.head) && self.directory.anyone().is_some();
+        let grant = self.grant(&request.bucket, origin, method, &headers).await?;
+        let mut grant = grant.ok_or_else(|| Code::AccessForbidden.with(NO_RULE))?;
         let has_credentials = headers.iter().any(|name| name == "authorization");
-        Code::AccessForbidden.unless(!is_open || !has_credentials || grant.trusts(request), UNTRUSTED)?;
+        Code::AccessForbidden
+            .unless(!self.is_open_for(request) || !has_credentials || grant.is_trusted, UNTRUSTED)?;
         grant.headers.push(("access-control-allow-headers", headers.join(", ")));
         Ok(grant.add_to(Reply::default()))
     }

@@ -73,12 +73,27 @@ pub fn with_transition_default(reply: Reply) -> Reply {
     reply.header("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K")
 }
 
+/// Disables the stored rules that have neither a `Filter` nor a `Prefix`, which release 0.3 accepted. Nobody
+/// knows whether such a rule was meant for all objects, and a deletion cannot be undone.
+pub fn disable_rules_without_filter(root: &mut Element) {
+    for rule in &mut root.children {
+        if rule.children.iter().all(|child| !matches!(&*child.name, "Filter" | "Prefix")) {
+            for status in rule.children.iter_mut().filter(|child| child.name == "Status") {
+                "Disabled".clone_into(&mut status.text);
+            }
+            rule.children.push(Element { name: "Filter".to_owned(), ..Element::default() });
+        }
+    }
+}
+
 impl Filter {
     /// It is strict, because a condition that is overlooked would delete more objects.
     fn parse(rule: &Element) -> Result<Self> {
         let (filter, old_prefix) = (rule.child("Filter")?, rule.optional("Prefix")?);
         let Some(filter) = filter else {
-            return Ok(Self { prefix: old_prefix.unwrap_or_default().to_owned(), ..Self::default() });
+            let missing =
+                || malformed("a Rule needs a Filter or a Prefix. An empty Filter selects all objects");
+            return Ok(Self { prefix: old_prefix.ok_or_else(missing)?.to_owned(), ..Self::default() });
         };
         if old_prefix.is_some() || filter.children.len() > 1 {
             return Err(malformed(

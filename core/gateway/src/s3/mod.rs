@@ -166,12 +166,7 @@ impl S3 {
                     name = "Preflight";
                     return Box::pin(self.preflight(&request)).await;
                 }
-                if request.header("origin").is_some() {
-                    grant = Box::pin(self.grant(&request, request.head.method.as_str(), &[]))
-                        .await?
-                        .unwrap_or_default();
-                    request.is_from_trusted_page = grant.trusts(&request);
-                }
+                request.sender = self.admit_sender(&request, &mut grant).await?;
                 let entry = operation::find(&request)?;
                 name = entry.name;
                 if !self.directory.confirm().await {

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use hyper::http::request::Parts;
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 
+use super::cors::Sender;
 use super::fault::{Code, Fault, Result};
 use super::layout::{Bucket, Headers};
 use crate::access::{Caller, Right};
-use crate::http::host_of;
+use crate::browser::host_of;
 use crate::service::Refusal;
 use crate::signature::RESERVED_IN_PATH;
 
@@ -39,8 +40,8 @@ pub struct Request {
     pub is_secure: bool,
     /// Whether the host name has the bucket, and the path only the key.
     pub is_virtual_hosted: bool,
-    /// Whether its `Origin` is [trusted](super::cors).
-    pub is_from_trusted_page: bool,
+    /// Whether a page of another origin has caused it.
+    pub sender: Sender,
     /// Empty if it addresses no bucket.
     pub bucket: String,
     /// Empty if it addresses no object.
@@ -112,7 +113,7 @@ impl Request {
             id,
             is_secure,
             is_virtual_hosted,
-            is_from_trusted_page: false,
+            sender: Sender::Page,
             bucket,
             key,
             query,

@@ -6,8 +6,8 @@
 use super::buckets::read_bucket;
 use super::expiry::PROGRESS;
 use super::fault::{Code, Fault, Result};
-use super::layout::{bucket_name, decoded};
-use super::lifecycle::Rules;
+use super::layout::bucket_name;
+use super::lifecycle::{Rules, disable_rules_without_filter};
 use super::payload::Payload;
 use super::reply::Reply;
 use super::request::Request;
@@ -68,7 +68,7 @@ impl Setting {
     /// Checks a document, and returns the value of its record.
     pub fn value_of(&self, document: &Element) -> Result<Vec<u8>> {
         (self.check)(document)?;
-        let text = Xml::root(self.root).copies(&document.children).finish();
+        let text = self.text_of(document);
         if text.len() > self.bytes_max {
             let (root, kib) = (self.root, self.bytes_max >> 10);
             return Err(Code::InvalidRequest.with(format!("A {root} may have at most {kib} KiB")));
@@ -79,7 +79,15 @@ impl Setting {
     }
 
     pub fn parse(&self, value: &[u8]) -> Result<Element> {
-        Element::parse(decode::<String>(value)?.as_bytes(), self.root)
+        let mut document = Element::parse(decode::<String>(value)?.as_bytes(), self.root)?;
+        if self.key == LIFECYCLE.key {
+            disable_rules_without_filter(&mut document);
+        }
+        Ok(document)
+    }
+
+    fn text_of(&self, document: &Element) -> String {
+        Xml::root(self.root).copies(&document.children).finish()
     }
 
     pub fn stage(&self, transaction: &mut Transaction, bucket: u128, value: Option<Vec<u8>>) {
@@ -130,7 +138,8 @@ impl S3 {
     pub(super) async fn get_setting(&self, request: &Request, setting: &Setting) -> Result<Reply> {
         let found = self.find_setting(setting, self.catalog.id(&request.bucket).await?).await?;
         let missing = || setting.missing.with(format!("The bucket has no {}", setting.root));
-        Reply::xml(&decoded::<String>(found)?.ok_or_else(missing)?, None).charged_to(&self.memory)
+        let document = setting.parse(&found.ok_or_else(missing)?)?;
+        Reply::xml(&setting.text_of(&document), None).charged_to(&self.memory)
     }
 
     pub(super) async fn put_setting(

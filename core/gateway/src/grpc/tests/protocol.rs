@@ -101,11 +101,15 @@ impl Client {
     }
 
     async fn evicted_after(time: Duration) -> Self {
-        let (memory, observed) = (Memory::new(1), Rc::new(RefCell::new(Vec::new())));
         let rights: Rights = Rc::new(Cell::new(&[Right::Read, Right::Write, Right::Manage]));
+        Self::connect(Box::new(OneUser(rights.clone())), rights, time).await
+    }
+
+    async fn connect(directory: Box<dyn Directory>, rights: Rights, time: Duration) -> Self {
+        let (memory, observed) = (Memory::new(1), Rc::new(RefCell::new(Vec::new())));
         let log = observed.clone();
         let observer = Box::new(move |name, status, _| log.borrow_mut().push((name, status)));
-        let grpc = Grpc::new(memory.store(), Box::new(OneUser(rights.clone())), observer);
+        let grpc = Grpc::new(memory.store(), directory, observer);
         let (near, far) = tokio::io::duplex(1 << 16);
         spawn_local(grpc.clone().serve_until(Box::new(far), false, Box::pin(tokio::time::sleep(time))));
         let handshake =
@@ -503,5 +507,16 @@ fn a_connection_without_a_call_is_closed() {
         let served = spawn_local(client.grpc.clone().serve(Box::new(far), false));
         client.memory.sleep(76_000).await;
         assert!(served.is_finished());
+    });
+}
+
+#[test]
+fn a_server_without_a_password_refuses_web_pages() {
+    run(async {
+        let mut client =
+            Client::connect(Box::new(crate::access::Open), Rights::default(), Duration::MAX).await;
+        client.ask(PUT, PAIR).await;
+        client.metadata.insert("origin", "https://rebound.test");
+        assert_eq!(client.call(GET, &[KEY]).await.0, Code::PermissionDenied);
     });
 }

@@ -143,8 +143,33 @@ fn a_rule_that_could_be_misread_is_refused() {
             ("<ID>logs<", "<ID>\0<", "MalformedXML"),
             ("Disabled", "disabled", "MalformedXML"),
             ("<Filter/>", "<ID>logs</ID>", "InvalidArgument"),
+            ("<Filter><Prefix>logs/</Prefix></Filter>", "", "MalformedXML"),
+            ("<Prefix></Prefix>", "", "MalformedXML"),
         ] {
             world.expect("PUT /bkt?lifecycle", &[], RULES.replace(from, to).as_bytes(), code).await;
         }
+    });
+}
+
+#[test]
+fn a_stored_rule_without_a_filter_is_disabled_and_the_others_apply() {
+    run(async {
+        let world = World::new(94).await;
+        let (node, old) =
+            (&world.nodes[0], RULES.replace("Disabled</Status><Prefix></Prefix>", "Enabled</Status>"));
+        let bucket = node.catalog.id("bkt").await.unwrap();
+        let store = async |transaction: &mut crate::store::Transaction| {
+            LIFECYCLE.stage(transaction, bucket, Some(crate::codec::encode(&old)));
+            Ok::<_, fault::Fault>(())
+        };
+        node.store.transact(store).await.unwrap();
+        world.ok("PUT /bkt/k", &[], b"").await;
+        world.ok("PUT /bkt/logs/a", &[], b"").await;
+        assert_eq!(after_days(&world, 3).await, ["k"]);
+        let read = world.ok("GET /bkt?lifecycle", &[], b"").await;
+        assert_eq!(read.all("Status"), ["Enabled", "Enabled", "Disabled", "Enabled"]);
+        let enabled = String::from_utf8_lossy(&read.body).replace("Disabled", "Enabled");
+        world.ok("PUT /bkt?lifecycle", &[], enabled.as_bytes()).await;
+        assert!(after_days(&world, 0).await.is_empty());
     });
 }
