@@ -18,6 +18,7 @@ use super::reply::{Reply, quoted, xml_time};
 use super::request::{Request, check_bucket_name, check_key, check_version, unescape};
 use super::xml::Xml;
 use super::{S3, within};
+use crate::access::Right;
 use crate::codec::encode;
 use crate::ordered::KEY;
 use crate::signature::hex;
@@ -82,6 +83,10 @@ impl S3 {
         let bucket = self.prepare(request).await?;
         let source = self.open_object(request, &from, &key).await?;
         check_source(request, &source)?;
+        // A public bucket does not make the tags public.
+        if tags.is_none() && !source.tags.0.is_empty() {
+            request.require(Right::Read, &from)?;
+        }
         let itself = (from == request.bucket && key == request.key).then(|| source.clone());
         let object = if itself.is_some() && algorithm.is_none() {
             Code::InvalidRequest

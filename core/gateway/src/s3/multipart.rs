@@ -22,7 +22,7 @@ use crate::store::{Range, STEPS_MAX, Step, Transaction, VALUE_BYTES_MAX};
 const PARTS_MAX: u64 = 10_000;
 /// The least size of each part but the last.
 const PART_BYTES_MIN: u64 = 5 << 20;
-/// An upload is aborted this long after its creation, unless a lifecycle rule aborts it earlier.
+/// An upload is aborted this long after its creation, unless a lifecycle rule names another time.
 pub const UPLOAD_LIFE_MS: u64 = 7 * 86_400_000;
 
 // A completion deletes all parts in one request, and stores under 64 bytes for each in one value.
@@ -50,7 +50,7 @@ pub fn parse_id(text: &str) -> Option<u128> {
 
 /// When an incomplete upload is aborted, in Unix milliseconds.
 pub fn upload_end_ms(rules: &Rules, key: &str, created_ms: u64) -> u64 {
-    rules.upload_end_ms(key, created_ms).unwrap_or(u64::MAX).min(created_ms + UPLOAD_LIFE_MS)
+    rules.upload_end_ms(key, created_ms).unwrap_or(created_ms + UPLOAD_LIFE_MS)
 }
 
 fn upload_id(request: &Request) -> Result<u128> {

@@ -127,7 +127,7 @@ operations! {
     DeleteObjects: POST Bucket "delete", Some(Write), "", [BODY, UNLOCK];
     PostObject: POST Bucket "", Some(Write), "", [BODY, NEW, IF];
     GetObjectAcl: GET Object "acl", Some(Read), "versionId", [];
-    GetObjectTagging: GET Object "tagging", None, "versionId", [];
+    GetObjectTagging: GET Object "tagging", Some(Read), "versionId", [];
     GetObjectAttributes: GET Object "attributes", None, "versionId",
         [IF, "if-modified-since if-unmodified-since object-attributes max-parts part-number-marker"];
     GetObjectLock: GET Object "legal-hold retention", Some(Read), "versionId", [];

@@ -13,6 +13,7 @@ use super::layout::{Object, decoded, object_name};
 use super::multipart::part_number;
 use super::reply::{Body, Pieces, Reply, http_time, quoted};
 use super::request::{Request, STORED_HEADERS};
+use crate::access::Right;
 use crate::blobs::Blob;
 use crate::ordered::KEY;
 
@@ -88,7 +89,7 @@ impl S3 {
         if !is_modified {
             return Ok(reply.status(304));
         }
-        if !object.tags.0.is_empty() {
+        if !object.tags.0.is_empty() && request.require(Right::Read, &request.bucket).is_ok() {
             reply = reply.header("x-amz-tagging-count", object.tags.0.len().to_string());
         }
         let mut range = range_of(request, &object);

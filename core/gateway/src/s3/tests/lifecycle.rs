@@ -173,3 +173,17 @@ fn a_stored_rule_without_a_filter_is_disabled_and_the_others_apply() {
         assert!(after_days(&world, 0).await.is_empty());
     });
 }
+
+#[test]
+fn a_rule_can_keep_uploads_for_longer_than_the_default() {
+    run(async {
+        let world = World::new(95).await;
+        world
+            .ok("PUT /bkt?lifecycle", &[], RULES.replace("Initiation>2<", "Initiation>30<").as_bytes())
+            .await;
+        world.begin("/bkt/logs/up", &[]).await;
+        world.begin("/bkt/up", &[]).await;
+        assert_eq!(after_days(&world, 29).await, ["logs/up"]);
+        assert!(after_days(&world, 2).await.is_empty());
+    });
+}

@@ -140,3 +140,18 @@ fn below_feature_level_2_no_tags_or_rules_are_stored() {
         assert!(records.len() == 1 && records[0].1.ends_with(b"\x01x\0"));
     });
 }
+
+#[test]
+fn the_tags_of_a_public_object_need_the_read_right() {
+    run(async {
+        let world = World::new(85).await;
+        world.ok("PUT /open", &[("x-amz-acl", "public-read")], b"").await;
+        world.ok("PUT /open/k", &[("x-amz-tagging", "customer=1")], b"").await;
+        world.expect("GET /open/k?tagging", &[HOST], b"", "AccessDenied").await;
+        assert_eq!(world.ok("GET /open/k", &[HOST], b"").await.header("x-amz-tagging-count"), "");
+        for (directive, code) in [("COPY", "AccessDenied"), ("REPLACE", "200")] {
+            let headers = [HOST, ("x-amz-copy-source", "open/k"), ("x-amz-tagging-directive", directive)];
+            world.expect(&presign("writer", "PUT /bkt/copy", &headers), &headers, b"", code).await;
+        }
+    });
+}
