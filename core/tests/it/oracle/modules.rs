@@ -109,6 +109,28 @@ fn resp3_has_booleans_and_maps() {
     assert_eq!(ask(node, "bf.info f items"), "map [+Number of items inserted, :1]");
 }
 
+/// The expected replies are those of RedisJSON 8.8.0.
+#[test]
+fn json_replies_in_resp3_are_nested() {
+    let node = &mut node();
+    ask(node, "hello 3");
+    assert_eq!(ask(node, r#"json.set d $ {"a":[1,true],"b":"x","n":1}"#), "OK");
+    for (command, expected) in [
+        ("json.get d FORMAT STRING $.n", "[1]"),
+        ("json.get d FORMAT EXPAND $.a b", "[[[1 #t]] [x]]"),
+        ("json.get d FORMAT EXPAND1 $.*", r#"[[[1,true] \"x\" 1]]"#),
+        ("json.numincrby d .none 1", "[]"),
+        ("json.type d $.n", "[[integer]]"),
+    ] {
+        assert_eq!(ask(node, command), expected, "{command}");
+    }
+    let numbers = node.ask(&words("json.numincrby d .* 1"));
+    assert!(
+        matches!(&numbers, Value::Array(all) if all.len() == 3 && all[2] == Value::Int(2)),
+        "{numbers:?}"
+    );
+}
+
 fn document(rng: &mut fastrand::Rng, depth: u8) -> serde_json::Value {
     match rng.u8(..if depth == 0 { 4 } else { 8 }) {
         0 => json!(rng.i64(-3..4)),

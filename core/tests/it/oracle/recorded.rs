@@ -1,9 +1,10 @@
 //! Sequences that Redis-compatible servers often get wrong, with their replies.
 //!
 //! In a recording, a sequence begins with a `# title` line and starts from an empty database. Each further line is
-//! a command, an arrow and the reply in RESP2.
+//! a command, an arrow and the reply in RESP2. In the recordings of modules, a backtick stands for an escaped double quote.
 
-use pinion_core::host::sim::NodeOptions;
+use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
+use pinion_shard::members::Level;
 use pinion_wal::seeds;
 
 use super::generate::Request;
@@ -15,7 +16,11 @@ use super::wire::{Connection, Peer, Value};
 const REDIS_7: &str = include_str!("../../../testdata/replies.txt");
 /// The replies of Redis 8.8, where they are new.
 const REDIS_8: &str = include_str!("../../../testdata/replies-8.txt");
-/// Pinion's own replies to commands that neither has. A backtick stands for an escaped double quote.
+/// The replies of Redis 8.8.0 with RedisJSON 8.8.0, which was built from its source without BSON and CBOR.
+const JSON: &str = include_str!("../../../testdata/replies-json.txt");
+/// The replies of Pinion 0.3 to most of the same commands.
+const JSON_AT_LEVEL_2: &str = include_str!("../../../testdata/replies-json-0.3.txt");
+/// Pinion's own replies to JSON and Bloom filter commands. No other server has confirmed them.
 const MODULES: &str = include_str!("../../../testdata/replies-modules.txt");
 
 /// Splits a command at spaces. Double quotes enclose a word, and a backslash escapes a character.
@@ -65,6 +70,51 @@ fn pinion_gives_the_recorded_replies() {
     for recording in [REDIS_7, REDIS_8, &MODULES.replace('`', "\\\"")] {
         replay(&mut Simulated::start(&options), recording);
     }
+}
+
+#[test]
+fn json_commands_give_the_replies_of_redisjson() {
+    let options = NodeOptions::small(2, 4, seeds::seed(1));
+    replay(&mut Simulated::start(&options), &JSON.replace('`', "\\\""));
+}
+
+/// A client of a cluster that stays at feature level 2. A single node would raise its level.
+struct AtLevel2(Cluster, ClusterClient);
+
+impl AtLevel2 {
+    const MILLIS: u64 = 10_000;
+
+    fn start() -> Self {
+        let options = NodeOptions { level: Level(2), ..NodeOptions::small(1, 2, seeds::seed(1)) };
+        let mut cluster = Cluster::start(vec![options; 3]);
+        assert!(cluster.run_until(Self::MILLIS, |cluster| cluster.serves()), "the groups have no leaders");
+        // The level comes into force after the election.
+        cluster.run_until(Self::MILLIS, |_| false);
+        let client = cluster.connect(0, 0);
+        Self(cluster, client)
+    }
+}
+
+impl Peer for AtLevel2 {
+    fn send(&mut self, bytes: &[u8]) {
+        self.0.send(self.1, bytes);
+    }
+
+    fn reply(&mut self) -> Value {
+        let (client, mut received, mut reply) = (self.1, Vec::new(), None);
+        self.0.run_until(Self::MILLIS, |cluster| {
+            received.extend(cluster.take_received(client).expect("the node runs"));
+            reply = Value::read(&mut received.as_slice()).ok();
+            reply.is_some()
+        });
+        reply.expect("a reply comes")
+    }
+}
+
+/// A log that release 0.3 wrote must replay with the same results.
+#[test]
+fn json_commands_keep_their_results_at_exec_level_2() {
+    replay(&mut AtLevel2::start(), &JSON_AT_LEVEL_2.replace('`', "\\\""));
 }
 
 #[test]

@@ -3,11 +3,11 @@
 mod path;
 
 use path::Compiled;
-use pinion_shard::limits::PATTERN_BYTES_MAX;
 use pinion_shard::operation::Sequence;
 use pinion_shard::operation::json::{
-    self, Fact, Invalid, JsonArrIndex, JsonArrInsert, JsonArrPop, JsonArrTrim, JsonCalculate, JsonClear,
-    JsonDel, JsonDescribe, JsonGet, JsonMGet, JsonMSet, JsonMerge, JsonSet, JsonStrAppend, JsonToggle,
+    self, Fact, Format, Invalid, JsonArrIndex, JsonArrInsert, JsonArrPop, JsonArrTrim, JsonCalculate,
+    JsonClear, JsonDel, JsonDescribe, JsonGet, JsonMGet, JsonMSet, JsonMerge, JsonSet, JsonStrAppend,
+    JsonToggle,
 };
 
 use crate::command::parse::{Parsed, integer, is, key, key_at};
@@ -196,7 +196,7 @@ pub(super) const ROWS: &[Spec] = &[
 
 /// Converts a JSON argument to canonical text.
 fn value(argument: &[u8]) -> Result<Vec<u8>, CommandError<'_>> {
-    json::canonical(argument).map_err(|invalid| match invalid {
+    json::canonical_argument(argument).map_err(|invalid| match invalid {
         Invalid::Encoding => CommandError::Text("ERR invalid JSON: it is not UTF-8"),
         Invalid::Syntax([]) => CommandError::Text("ERR invalid JSON: it ends too early"),
         Invalid::Syntax(rest) => CommandError::Quoting("ERR invalid JSON at '", rest, "'"),
@@ -278,6 +278,11 @@ fn insert(request: Request<'_>, index: Option<i64>) -> Parsed<'_> {
 }
 
 fn arrpop(request: Request<'_>) -> Parsed<'_> {
+    if request.len() > 3 && is(request.arg(2), "format") {
+        return Err(CommandError::Unsupported(
+            "ERR JSON.ARRPOP has no FORMAT option: leave it out to get JSON text",
+        ));
+    }
     if request.len() > 4 {
         return Err(CommandError::Arity("json.arrpop"));
     }
@@ -290,21 +295,29 @@ fn get(request: Request<'_>) -> Parsed<'_> {
     if request.len() > 2 + PATHS_MAX {
         return Err(CommandError::Unsupported("ERR JSON.GET takes at most 1024 paths and options"));
     }
-    let (mut format, mut paths, mut arguments) = ([&b""[..]; 3], Vec::new(), request.args(2));
+    let (mut spaces, mut paths, mut arguments) = ([&b""[..]; 3], Vec::new(), request.args(2));
+    let mut format = None;
     while let Some(argument) = arguments.next() {
         if let Some(index) = ["indent", "newline", "space"].iter().position(|name| is(argument, name)) {
-            format[index] = arguments.next().ok_or(CommandError::Syntax)?;
-        } else if !is(argument, "noescape")
-            && (argument.len() > PATTERN_BYTES_MAX || !paths.contains(&argument))
-        {
+            spaces[index] = arguments.next().ok_or(CommandError::Arity("json.get"))?;
+        } else if is(argument, "format") {
+            format = match arguments.next().ok_or(CommandError::Arity("json.get"))? {
+                // After a path, RESP2 accepts the default too.
+                b"STRING" if format.is_none() && !paths.is_empty() => None,
+                b"STRING" => Some(Format::String),
+                b"EXPAND1" => Some(Format::ExpandOnce),
+                b"EXPAND" => Some(Format::Expand),
+                _ => return Err(CommandError::Text("ERR wrong reply format")),
+            };
+        } else if !is(argument, "noescape") {
             paths.push(argument);
         }
     }
     paths.extend(paths.is_empty().then_some(&b"."[..]));
     let (paths, mut packed) =
         (paths.into_iter().map(Compiled::new).collect::<Result<Vec<_>, _>>()?, Vec::new());
-    let (paths, [indent, newline, space]) =
-        (Sequence::pack(paths.iter().map(Compiled::as_path), &mut packed), format);
+    let paths = format.map(Format::as_path).into_iter().chain(paths.iter().map(Compiled::as_path));
+    let (paths, [indent, newline, space]) = (Sequence::pack(paths, &mut packed), spaces);
     Ok(Action::operation(&JsonGet { key: key(&request)?, paths, indent, newline, space }))
 }
 

@@ -1,6 +1,7 @@
 //! MODULE, and the replies of the JSON and Bloom filter commands, which are modules in Redis.
 
 use pinion_shard::Reply;
+use pinion_shard::operation::sorted_set::ScoreText;
 use pinion_shard::part::{Part, parts};
 
 use crate::command::encode::encode_part;
@@ -96,6 +97,19 @@ pub fn encode(command: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) -
             encoder.array(1);
             parts(bytes).skip(2).for_each(|part| encode_part(command, part, encoder));
         }
+        // Only the FORMAT option makes JSON.GET reply with an array.
+        (Protocol::Resp2, "json.get", _) if first == Some(Part::Array(1)) => {
+            encoder.error(b"ERR FORMAT argument is not supported on RESP2");
+        }
+        // A legacy path gets its last number.
+        (Protocol::Resp2, "json.numincrby" | "json.nummultby", Reply::Bulk(text))
+            if !text.starts_with(b"[") =>
+        {
+            match text.rsplit(|byte| *byte == b',').find(|number| !matches!(*number, b"" | b"null")) {
+                Some(number) => encoder.bulk(number),
+                None => encoder.error(b"ERR Path does not exist or does not contains a number"),
+            }
+        }
         (Protocol::Resp2, ..) | (.., Reply::Error(_)) => return false,
         _ if matches!(first, Some(Part::Failure(_))) => return false,
         (_, _, Reply::Int(number)) if has_booleans => boolean(number, encoder),
@@ -108,8 +122,16 @@ pub fn encode(command: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) -
             encoder.array(numbers().count());
             numbers().for_each(|number| match parse_i64(number) {
                 Some(integer) => encoder.integer(integer),
-                None if number == b"null" => encoder.null(),
-                None => encoder.double_text(number),
+                None => match std::str::from_utf8(number).ok().and_then(|number| number.parse().ok()) {
+                    Some(float) => encoder.double_text(ScoreText::shortest(float).bytes()),
+                    None => encoder.null(),
+                },
+            });
+        }
+        (_, "json.get", Reply::Nested(bytes)) if first == Some(Part::Array(1)) => {
+            parts(bytes).skip(1).for_each(|part| match part {
+                Part::Simple(word) => boolean((word == b"true").into(), encoder),
+                _ => encode_part(command, part, encoder),
             });
         }
         (_, "json.type", _) => {

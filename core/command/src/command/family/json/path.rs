@@ -1,5 +1,7 @@
 //! Compiles a path to the code that replicas evaluate. A library parses it, after a rewrite to RFC 9535.
 
+use std::collections::VecDeque;
+
 use pinion_shard::limits::PATTERN_BYTES_MAX;
 use pinion_shard::operation::Argument;
 use pinion_shard::operation::json::{Path, code, put_string};
@@ -13,6 +15,14 @@ use crate::command::CommandError;
 /// The nesting of filters, parentheses and logical operators.
 const NESTING_MAX: usize = 32;
 const OPERATORS_MAX: usize = 24;
+
+/// The text of the numbers from 2^53 on, in their order in the path. The library rounds them to floats, so a
+/// filter for one id would also select its neighbors.
+type Large = VecDeque<String>;
+
+fn is_large(number: f64) -> bool {
+    number.abs() >= (1_u64 << f64::MANTISSA_DIGITS) as f64
+}
 
 pub(super) struct Compiled<'a> {
     text: &'a [u8],
@@ -32,15 +42,18 @@ impl<'a> Compiled<'a> {
         let is_legacy = !matches!(text, [b'$'] | [b'$', b'.' | b'[', ..]);
         let mut code = Vec::with_capacity(32);
         if matches!(text, b"$" | b".") {
-            put_query(&[], &mut code);
+            put_query(&[], &mut Large::new(), &mut code);
             return Ok(Self { text, is_legacy, code });
         }
         let parser = ParserBuilder::new().set_recursion_limit(Some(NESTING_MAX)).build();
-        let query =
-            std::str::from_utf8(text).ok().and_then(|text| parser.parse(&standard(text, is_legacy)).ok());
+        let mut large = Large::new();
+        let query = std::str::from_utf8(text)
+            .ok()
+            .and_then(|text| parser.parse(&standard(text, is_legacy, &mut large)).ok());
         let remedy = "': use the syntax of RFC 9535, without functions and regular expressions";
         put_query(
             query.ok_or(CommandError::Quoting("ERR invalid JSON path '", text, remedy))?.segments(),
+            &mut large,
             &mut code,
         );
         Ok(Self { text, is_legacy, code })
@@ -52,7 +65,7 @@ impl<'a> Compiled<'a> {
 }
 
 /// Rewrites the forms that only Redis accepts: a missing `$`, a dot before a bracket, and names such as `a-b` or `1`.
-fn standard(text: &str, is_legacy: bool) -> String {
+fn standard(text: &str, is_legacy: bool, large: &mut Large) -> String {
     let prefix = if !is_legacy {
         ""
     } else if text.starts_with(['.', '[']) {
@@ -76,11 +89,17 @@ fn standard(text: &str, is_legacy: bool) -> String {
                 };
                 len = rest[1..].find(closes).map_or(rest.len(), |at| at + 2);
             }
-            // Inside brackets, a dot after a digit may belong to a number.
-            '.' if brackets == 0 || !out.ends_with(|letter: char| letter.is_ascii_digit()) => {
+            '-' | '0'..='9' if brackets > 0 => {
+                len = rest
+                    .find(|letter: char| !letter.is_ascii_digit() && !"+-.eE".contains(letter))
+                    .unwrap_or(rest.len());
+                large.extend(rest[..len].parse().is_ok_and(is_large).then(|| rest[..len].to_owned()));
+            }
+            '.' => {
                 let (dots, after) = rest.split_at(if rest.starts_with("..") { 2 } else { 1 });
                 let ends = |letter| ".[".contains(letter) || brackets > 0 && " ],()=!<>&|".contains(letter);
                 let (name, after) = after.split_at(after.find(ends).unwrap_or(after.len()));
+                let name = name.trim_matches(' ');
                 out += match name {
                     _ if dots.len() == 2 => dots,
                     "" if !after.starts_with('[') => dots,
@@ -118,7 +137,7 @@ fn signed(index: Index) -> i64 {
     }
 }
 
-fn put_query(segments: &[Segment], out: &mut Vec<u8>) {
+fn put_query(segments: &[Segment], large: &mut Large, out: &mut Vec<u8>) {
     for segment in segments {
         out.push(if segment.is_descendant() { code::DESCENDANT } else { code::CHILD });
         for selector in segment.selectors().as_slice() {
@@ -135,7 +154,7 @@ fn put_query(segments: &[Segment], out: &mut Vec<u8>) {
                 }
                 Selector::Filter(test) => {
                     out.push(code::FILTER);
-                    put_test(test, out);
+                    put_test(test, large, out);
                 }
             }
         }
@@ -144,26 +163,30 @@ fn put_query(segments: &[Segment], out: &mut Vec<u8>) {
     out.push(code::END);
 }
 
-fn put_test(test: &LogicalExpr, out: &mut Vec<u8>) {
+fn put_test(test: &LogicalExpr, large: &mut Large, out: &mut Vec<u8>) {
     match test {
         LogicalExpr::Or(left, right) | LogicalExpr::And(left, right) => {
             out.push(if matches!(test, LogicalExpr::Or(..)) { code::OR } else { code::AND });
-            put_test(left, out);
-            put_test(right, out);
+            put_test(left, large, out);
+            put_test(right, large, out);
         }
         LogicalExpr::Not(test) => {
             out.push(code::NOT);
-            put_test(test, out);
+            put_test(test, large, out);
         }
         LogicalExpr::Test(test @ (TestExpr::Relative(query) | TestExpr::Absolute(query))) => {
             out.extend([
                 code::EXISTS,
                 if matches!(test, TestExpr::Relative(_)) { code::RELATIVE } else { code::ABSOLUTE },
             ]);
-            put_query(query.segments(), out);
+            put_query(query.segments(), large, out);
         }
         LogicalExpr::Comparison(comparison) => {
-            let (left, right) = (comparison.lhs(), comparison.rhs());
+            let [left, right] = [comparison.lhs(), comparison.rhs()].map(|operand| {
+                let mut code = Vec::new();
+                put_operand(operand, large, &mut code);
+                code
+            });
             let (tag, operands) = match comparison.op() {
                 ComparisonOp::EqualTo => (code::EQUAL, [left, right]),
                 ComparisonOp::NotEqualTo => (code::UNEQUAL, [left, right]),
@@ -173,23 +196,26 @@ fn put_test(test: &LogicalExpr, out: &mut Vec<u8>) {
                 ComparisonOp::GreaterOrEqualTo => (code::LESS_OR_EQUAL, [right, left]),
             };
             out.push(tag);
-            operands.into_iter().for_each(|operand| put_operand(operand, out));
+            out.extend(operands.into_iter().flatten());
         }
     }
 }
 
-fn put_operand(operand: &Comparable, out: &mut Vec<u8>) {
+fn put_operand(operand: &Comparable, large: &mut Large, out: &mut Vec<u8>) {
     let text = match operand {
         Comparable::RelativeSingularQuery(query) | Comparable::AbsoluteSingularQuery(query) => {
             let is_relative = matches!(operand, Comparable::RelativeSingularQuery(_));
             out.push(if is_relative { code::RELATIVE } else { code::ABSOLUTE });
-            return put_query(&Vec::from_iter(query.segments().cloned().map(Segment::from)), out);
+            return put_query(&Vec::from_iter(query.segments().cloned().map(Segment::from)), large, out);
         }
         Comparable::Literal(Literal::String(string)) => {
             return put_text(code::LITERAL, string.unquoted(), out);
         }
         Comparable::Literal(Literal::Number(JsonNumber::Int(number))) => number.as_i64().to_string(),
-        Comparable::Literal(Literal::Number(JsonNumber::Float(number))) => format!("{:e}", number.as_f64()),
+        Comparable::Literal(Literal::Number(JsonNumber::Float(number))) => {
+            let exact = if is_large(number.as_f64()) { large.pop_front() } else { None };
+            exact.unwrap_or_else(|| format!("{:e}", number.as_f64()))
+        }
         Comparable::Literal(Literal::Bool(value)) => value.to_string(),
         Comparable::Literal(Literal::Null) => "null".to_owned(),
     };

@@ -1,12 +1,12 @@
 //! Converts a client's JSON to the text that is stored.
 //!
-//! Canonical text has no white space and no repeated member names. Members keep their order, and numbers their
-//! digits. A string escapes only quotes, backslashes and control characters, so equal strings have equal bytes.
+//! Canonical text has no white space and no repeated member names. Members keep their order.
+//! A string escapes only quotes, backslashes and control characters, so equal strings have equal bytes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::text::string_end;
+use super::text::{float_text, string_end, wide_integer};
 use super::{DEPTH_MAX, DOCUMENT_BYTES_MAX};
 
 /// Indented text may be this many times as long as a document.
@@ -23,8 +23,17 @@ pub enum Invalid<'a> {
     TooLarge,
 }
 
-/// Checks and converts one value.
+/// Checks and converts a document that was stored before. Its numbers keep their digits.
 pub fn canonical(input: &[u8]) -> Result<Vec<u8>, Invalid<'_>> {
+    convert(input, false)
+}
+
+/// Checks and converts the argument of a command. A number that is no integer of 64 bits becomes a float.
+pub fn canonical_argument(input: &[u8]) -> Result<Vec<u8>, Invalid<'_>> {
+    convert(input, true)
+}
+
+fn convert(input: &[u8], rounds_numbers: bool) -> Result<Vec<u8>, Invalid<'_>> {
     if input.len() > PADDING_MAX * DOCUMENT_BYTES_MAX {
         return Err(Invalid::TooLarge);
     }
@@ -59,11 +68,16 @@ pub fn canonical(input: &[u8]) -> Result<Vec<u8>, Invalid<'_>> {
                     .iter()
                     .take_while(|byte| byte.is_ascii_digit() || b"+-.eE".contains(byte))
                     .count();
-                let may_overflow = end - at > 300 || input[at..end].iter().any(|byte| byte | 0x20 == b'e');
-                if may_overflow && !text[at..end].parse().is_ok_and(f64::is_finite) {
-                    return Err(Invalid::Syntax(&input[at..]));
+                let digits = &input[at..end];
+                if digits != b"-0" && wide_integer(digits).is_some() {
+                    out.extend_from_slice(digits);
+                } else {
+                    let number = text[at..end].parse().ok().filter(|number: &f64| number.is_finite());
+                    let number = number.ok_or_else(|| Invalid::Syntax(&input[at..]))?;
+                    let rounded =
+                        rounds_numbers.then(|| float_text(digits[0] == b'-', &format!("{:e}", number.abs())));
+                    out.extend_from_slice(rounded.as_ref().map_or(digits, String::as_bytes));
                 }
-                out.extend_from_slice(&input[at..end]);
             }
             b' ' | b'\t' | b'\n' | b'\r' => {}
             _ => {

@@ -1,6 +1,7 @@
 //! Changes a document by replacing ranges of its text.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::text::{Document, Node, Type, Value, descend};
@@ -46,9 +47,16 @@ impl Edits {
     }
 
     /// Returns the new text, and the number of changes that had an effect.
-    pub fn apply(mut self, text: &[u8]) -> (Vec<u8>, usize) {
+    pub fn apply(self, text: &[u8]) -> (Vec<u8>, usize) {
+        self.apply_within(text, 0..text.len())
+    }
+
+    /// The same for the range of one value, which contains all changes.
+    pub fn apply_within(mut self, text: &[u8], value: Range<usize>) -> (Vec<u8>, usize) {
         self.changes.sort_by_key(|(range, _)| (range.start, Reverse(range.end)));
-        let (mut out, mut at, mut count) = (Vec::with_capacity(text.len() + self.added.len()), 0, 0);
+        let (mut out, mut at, mut count) =
+            (Vec::with_capacity(value.len() + self.added.len()), value.start, 0);
+        let text = &text[..value.end];
         for (range, added) in self.changes {
             if range.start < at {
                 continue;
@@ -70,6 +78,41 @@ impl Edits {
     }
 }
 
+/// The members of an object that is being changed, in their order.
+pub(super) struct Members<'a, T> {
+    values: Vec<(&'a [u8], Option<T>)>,
+    indexes: BTreeMap<&'a [u8], usize>,
+    /// Whether the last member takes the place of a removed one, as in RedisJSON.
+    fills_gaps: bool,
+}
+
+impl<'a, T> Members<'a, T> {
+    pub const fn new(document: Document<'_>) -> Self {
+        Self { values: Vec::new(), indexes: BTreeMap::new(), fills_gaps: document.follows_redis }
+    }
+
+    pub fn get_or_add(&mut self, name: &'a [u8], value: T) -> &mut T {
+        let index = *self.indexes.entry(name).or_insert(self.values.len());
+        if index == self.values.len() {
+            self.values.push((name, None));
+        }
+        self.values[index].1.get_or_insert(value)
+    }
+
+    pub fn remove(&mut self, name: &[u8]) {
+        let Some(index) = self.indexes.remove(name) else { return };
+        self.values[index].1 = None;
+        if self.fills_gaps {
+            self.values.swap_remove(index);
+            self.indexes.extend(self.values.get(index).map(|(moved, _)| (*moved, index)));
+        }
+    }
+
+    pub fn into_values(self) -> impl Iterator<Item = T> {
+        self.values.into_iter().filter_map(|(_, value)| value)
+    }
+}
+
 /// Appends the result of a merge patch, as RFC 7396 defines it.
 pub(super) fn merge(target: Option<Value<'_>>, patch: Value<'_>, depth: usize, out: &mut Vec<u8>) -> Done {
     let (source, node) = patch;
@@ -77,12 +120,26 @@ pub(super) fn merge(target: Option<Value<'_>>, patch: Value<'_>, depth: usize, o
         out.extend_from_slice(source.value(node));
         return source.charge(source.value(node).len());
     }
-    let (mut changes, depth) = (source.members(node)?, descend(depth)?);
-    out.push(b'{');
-    let mut put = |name: &[u8], old: Option<Value<'_>>, change: Option<Node>| {
-        if change.is_some_and(|change| source.type_of(change) == Type::Null) {
-            return Ok(());
+    // Each member has its name, its old value and its patch.
+    let (mut members, depth) = (Members::new(source), descend(depth)?);
+    if let Some((document, object)) =
+        target.filter(|(document, node)| document.type_of(*node) == Type::Object)
+    {
+        for member in document.children(object) {
+            let member = member?;
+            members
+                .get_or_add(document.name(member), (document.name(member), Some((document, member)), None));
         }
+    }
+    for change in source.children(node) {
+        let change = change?;
+        match source.name(change) {
+            name if source.type_of(change) == Type::Null => members.remove(name),
+            name => members.get_or_add(name, (name, None, None)).2 = Some(change),
+        }
+    }
+    out.push(b'{');
+    for (name, old, change) in members.into_values() {
         out.extend_from_slice(name);
         out.push(b':');
         match change {
@@ -92,19 +149,7 @@ pub(super) fn merge(target: Option<Value<'_>>, patch: Value<'_>, depth: usize, o
             }
         }
         out.push(b',');
-        Done::Ok(())
-    };
-    if let Some((document, object)) =
-        target.filter(|(document, node)| document.type_of(*node) == Type::Object)
-    {
-        for member in document.children(object) {
-            let member = member?;
-            put(document.name(member), Some((document, member)), changes.remove(document.name(member)))?;
-        }
     }
-    let mut added = Vec::from_iter(changes.into_values());
-    added.sort_by_key(|member| member.start());
-    added.into_iter().try_for_each(|member| put(source.name(member), None, Some(member)))?;
     out.pop_if(|byte| *byte == b',');
     out.push(b'}');
     Ok(())

@@ -3,9 +3,12 @@
 //! A document is stored in its metadata row as [canonical text](canonical). A command scans that text, and
 //! changes it by replacing ranges of bytes. The client's core parses values and paths, so applying a logged
 //! command involves no library.
+//!
+//! From exec level 3 on, the results are those of RedisJSON 8.8. Entries of exec level 2 keep theirs: see `follows_redis`.
 
 mod canonical;
 mod edit;
+mod matches;
 mod path;
 mod read;
 mod text;
@@ -14,13 +17,14 @@ mod write;
 use std::cell::Cell;
 
 use bytes::Bytes;
-pub use canonical::{Invalid, canonical, put_string};
-pub use path::{Path, code};
-use text::Document;
+pub use canonical::{Invalid, canonical, canonical_argument, put_string};
+pub use path::{Format, Path, code};
+use text::{Document, Type};
 
 use super::Sequence;
 use crate::command::tx::{Done, Need, Stop, Tx};
 use crate::encoding::row::Row;
+use crate::members::Level;
 use crate::{Key, KeyType, ReplyError};
 
 /// The length of a document's canonical text. These limits belong to exec level 2.
@@ -35,6 +39,7 @@ const MATCHES_MAX: usize = 1 << 20;
 
 /// A document would be too long or too deep. This undoes its whole transaction.
 const TOO_LARGE: Stop = Stop::Limit(ReplyError::StringTooLong);
+const NO_PATH: &str = "ERR Path does not exist";
 const NO_KEY: &str = "ERR could not perform this operation on a key that doesn't exist";
 
 /// Values in canonical text.
@@ -53,7 +58,7 @@ operations! {
     write 4 JsonDel { key: Key<'a>, path: Path<'a> } => boxed;
     /// JSON.CLEAR.
     write 5 JsonClear { key: Key<'a>, path: Path<'a> } => boxed;
-    /// JSON.NUMINCRBY and JSON.NUMMULTBY. It replies with JSON text.
+    /// JSON.NUMINCRBY and JSON.NUMMULTBY. It replies with a JSON array, which has no brackets for a legacy path.
     write 6 JsonCalculate { key: Key<'a>, path: Path<'a>, operand: &'a [u8], multiplies: bool } => boxed;
     /// JSON.TOGGLE.
     write 7 JsonToggle { key: Key<'a>, path: Path<'a> } => boxed;
@@ -65,7 +70,7 @@ operations! {
     write 10 JsonArrPop { key: Key<'a>, path: Path<'a>, index: i64 } => boxed;
     /// JSON.ARRTRIM.
     write 11 JsonArrTrim { key: Key<'a>, path: Path<'a>, start: i64, stop: i64 } => boxed;
-    /// JSON.GET.
+    /// JSON.GET. If the first path is a [`Format`], the reply is inside an array of one element.
     read 12 JsonGet {
         key: Key<'a>, paths: Sequence<'a, Path<'a>>, indent: &'a [u8], newline: &'a [u8], space: &'a [u8],
     } => boxed;
@@ -110,11 +115,17 @@ async fn boxed(tx: &mut Tx, operation: impl Run) -> Done {
     Box::pin(operation.run(tx)).await
 }
 
+/// Whether the command has the results of RedisJSON 8.8, and not those of release 0.3.
+fn follows_redis(tx: &Tx) -> bool {
+    tx.context().env.level >= Level::RELEASE_0_4.exec_level()
+}
+
 /// A document that a command has read.
 struct Stored {
     text: Bytes,
     expiry_ms: Option<u64>,
     scanned_bytes: Cell<usize>,
+    follows_redis: bool,
 }
 
 impl Stored {
@@ -128,7 +139,12 @@ impl Stored {
             return Err(ReplyError::WrongType.into());
         }
         tx.pace_bytes(row.value.len()).await?;
-        Ok(Some(Self { text: found.share(row.value), expiry_ms: row.expiry_ms, scanned_bytes: Cell::new(0) }))
+        Ok(Some(Self {
+            text: found.share(row.value),
+            expiry_ms: row.expiry_ms,
+            scanned_bytes: Cell::new(0),
+            follows_redis: follows_redis(tx),
+        }))
     }
 
     async fn require(tx: &mut Tx, key: Key<'_>) -> Done<Self> {
@@ -136,7 +152,7 @@ impl Stored {
     }
 
     fn document(&self) -> Document<'_> {
-        Document::new(&self.text, &self.scanned_bytes)
+        Document::new(&self.text, &self.scanned_bytes, self.follows_redis)
     }
 
     /// Counts what was scanned as work of the transaction. That also bounds the memory of its matches and edits.
@@ -156,7 +172,18 @@ pub(super) async fn store(tx: &mut Tx, key: Key<'_>, expiry_ms: Option<u64>, tex
     tx.put(key, &Row { kind: KeyType::Json, expiry_ms, generation: None, value: text })
 }
 
-/// The error of a legacy path that selects nothing suitable.
-fn no_match(path: Path<'_>, suffix: &str) -> Stop {
+/// The error of a legacy path that selects nothing.
+fn no_match(document: Document<'_>, path: Path<'_>) -> Stop {
+    if document.follows_redis { Stop::failure(NO_PATH) } else { no_match_at_level_2(path, "") }
+}
+
+fn no_match_at_level_2(path: Path<'_>, suffix: &str) -> Stop {
     Stop::failure([b"ERR Path '", path.text, b"' does not exist", suffix.as_bytes()].concat())
+}
+
+/// The error of a legacy path that selects no value of a type, from exec level 3 on.
+fn no_match_of(wanted: Type) -> Stop {
+    let article = if matches!(wanted, Type::Array | Type::Object) { "an" } else { "a" };
+    let name = if wanted == Type::Boolean { "bool" } else { wanted.name() };
+    Stop::failure(format!("{NO_PATH} or not {article} {name}"))
 }

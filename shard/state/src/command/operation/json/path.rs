@@ -1,4 +1,4 @@
-//! Compiled paths, and their evaluation by the rules of RFC 9535.
+//! Compiled paths, and their evaluation. Exec level 2 follows RFC 9535, and later ones follow RedisJSON.
 //!
 //! | part of the code | bytes, as [arguments](Argument) |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | selector | `NAME` and canonical text; `WILDCARD`; `INDEX` and a number; `SLICE`, a start, an optional end and a step; `FILTER` and a test |
 //! | test | `OR` or `AND` and two tests; `NOT` and a test; `EXISTS` and an operand; a comparison and two operands |
 //! | operand | `LITERAL` and canonical text; `RELATIVE` or `ABSOLUTE` and a query |
+//! | [format](Format), in place of a query | `FORMAT` and its number |
 
 use std::cmp::Ordering;
 
@@ -37,6 +38,7 @@ pub mod code {
     pub const LITERAL: u8 = 16;
     pub const RELATIVE: u8 = 17;
     pub const ABSOLUTE: u8 = 18;
+    pub const FORMAT: u8 = 19;
 }
 
 /// The nesting of tests in the code.
@@ -51,6 +53,34 @@ pub struct Path<'a> {
     pub is_legacy: bool,
     /// The compiled query.
     pub code: &'a [u8],
+}
+
+/// The FORMAT option of JSON.GET. It travels as a path, so that exec level 2 refuses it as a malformed one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// JSON text.
+    String,
+    /// For each path, an array of its matches. Strings, arrays and objects among them are JSON text.
+    ExpandOnce,
+    /// The same, with nested replies in place of JSON text.
+    Expand,
+}
+
+impl Format {
+    /// The path that stands for it.
+    #[must_use]
+    pub const fn as_path(self) -> Path<'static> {
+        let code: &[u8] = match self {
+            Self::String => &[code::FORMAT, 0],
+            Self::ExpandOnce => &[code::FORMAT, 1],
+            Self::Expand => &[code::FORMAT, 2],
+        };
+        Path { text: b"FORMAT", is_legacy: true, code }
+    }
+
+    pub(super) fn of(path: Path<'_>) -> Option<Self> {
+        [Self::String, Self::ExpandOnce, Self::Expand].into_iter().find(|it| it.as_path().code == path.code)
+    }
 }
 
 impl<'a> Argument<'a> for Path<'a> {
@@ -141,6 +171,13 @@ impl<'a> Query<'a> {
         }
     }
 
+    /// Whether it consists of single names and indexes, and so names one place.
+    pub fn is_singular(&self) -> bool {
+        self.0.iter().all(|segment| {
+            !segment.descends && matches!(segment.selectors[..], [Selector::Name(_) | Selector::Index(_)])
+        })
+    }
+
     /// If it ends with one member name, splits that off. The rest selects the objects that may have the member.
     pub fn split_name(mut self) -> Option<(Self, &'a [u8])> {
         let last = self.0.pop().filter(|last| !last.descends)?;
@@ -188,6 +225,8 @@ impl Selector<'_> {
             _ if document.type_of(node) != Type::Array => {}
             Self::Index(index) => {
                 let index = if index < 0 { index + document.len(node)? as i64 } else { index };
+                // In RedisJSON, an index before the start selects the first element.
+                let index = if document.follows_redis { index.max(0) } else { index };
                 for (child, at) in document.children(node).zip(0..=index) {
                     out.extend(Some(child?).filter(|_| at == index));
                 }
@@ -242,12 +281,22 @@ impl<'a> Test<'a> {
             }
         };
         let (is_equal, is_less) = match (left, right) {
+            // In RedisJSON, booleans have an order, and arrays, objects and missing values have none.
+            (Some(left), Some(right)) if document.follows_redis && tag >= code::LESS => {
+                let [a, b] = [left, right].map(|(document, node)| document.value(node));
+                document.charge(a.len() + b.len())?;
+                let ordering = match (Type::of(a), Type::of(b)) {
+                    (Type::Boolean, Type::Boolean) | (Type::Null, Type::Null) => Some(a.cmp(b)),
+                    _ => order(a, b),
+                };
+                (ordering == Some(Ordering::Equal), ordering == Some(Ordering::Less))
+            }
             (Some(left), Some(right)) => (
                 equals(left, right, false, 0)?,
                 tag >= code::LESS
                     && order(left.0.value(left.1), right.0.value(right.1)) == Some(Ordering::Less),
             ),
-            (left, right) => (left.is_none() && right.is_none(), false),
+            (left, right) => (!document.follows_redis && left.is_none() && right.is_none(), false),
         };
         Ok(match tag {
             code::EQUAL => is_equal,

@@ -70,14 +70,16 @@ impl Type {
 pub(super) struct Document<'a> {
     pub text: &'a [u8],
     scanned_bytes: &'a Cell<usize>,
+    /// Whether the command runs at exec level 3 or above.
+    pub follows_redis: bool,
 }
 
 /// A value with its document.
 pub(super) type Value<'a> = (Document<'a>, Node);
 
 impl<'a> Document<'a> {
-    pub const fn new(text: &'a [u8], scanned_bytes: &'a Cell<usize>) -> Self {
-        Self { text, scanned_bytes }
+    pub const fn new(text: &'a [u8], scanned_bytes: &'a Cell<usize>, follows_redis: bool) -> Self {
+        Self { text, scanned_bytes, follows_redis }
     }
 
     /// The root of another text that the same command scans.
@@ -245,20 +247,31 @@ impl Number {
         };
         let mut candidates = (14..=16).map(|decimals| format!("{:.decimals$e}", number.abs()));
         let scientific = candidates.find(|text| text.parse() == Ok(number.abs())).expect("17 digits suffice");
-        let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
-        let exponent: i32 = exponent.parse().expect("the exponent is an integer");
-        let (sign, digits) = (if number.is_sign_negative() { "-" } else { "" }, mantissa.replace('.', ""));
-        let digits = digits.trim_end_matches('0');
-        match exponent {
-            -5..0 => format!("{sign}0.{}{digits}", "0".repeat(exponent.unsigned_abs() as usize - 1)),
-            0..16 => {
-                let whole = exponent as usize + 1;
-                let padded = format!("{digits:0<0$}", whole + 1);
-                format!("{sign}{}.{}", &padded[..whole], &padded[whole..])
-            }
-            _ => format!("{sign}{}e{exponent}", mantissa.trim_end_matches('0').trim_end_matches('.')),
-        }
+        float_text(number.is_sign_negative(), &scientific)
     }
+}
+
+/// Lays out a float as RedisJSON does. `scientific` is its magnitude in the format `{:e}`.
+pub(super) fn float_text(is_negative: bool, scientific: &str) -> String {
+    let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
+    let exponent: i32 = exponent.parse().expect("the exponent is an integer");
+    let (sign, digits) = (if is_negative { "-" } else { "" }, mantissa.replace('.', ""));
+    let digits = digits.trim_end_matches('0');
+    match exponent {
+        -5..0 => format!("{sign}0.{}{digits}", "0".repeat(exponent.unsigned_abs() as usize - 1)),
+        0..16 => {
+            let whole = exponent as usize + 1;
+            let padded = format!("{digits:0<0$}", whole + 1);
+            format!("{sign}{}.{}", &padded[..whole], &padded[whole..])
+        }
+        _ => format!("{sign}{}e{exponent}", mantissa.trim_end_matches('0').trim_end_matches('.')),
+    }
+}
+
+/// The value of an integer that fits in 64 bits, with or without a sign.
+pub(super) fn wide_integer(text: &[u8]) -> Option<i128> {
+    let number = std::str::from_utf8(text).ok()?.parse().ok()?;
+    (i128::from(i64::MIN)..=u64::MAX.into()).contains(&number).then_some(number)
 }
 
 /// The order of two numbers or of two strings.
