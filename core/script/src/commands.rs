@@ -1,21 +1,22 @@
 //! Runs the commands that a script calls, with the permissions of its client.
 
+use std::cell::OnceCell;
 use std::sync::LazyLock;
 
 use pinion_command::acl::{Denied, Users};
 use pinion_command::command::transaction::{Source, has_no_effect, lists_keys, step_of};
 use pinion_command::command::{
-    Action, COUNT, Client, CommandError, CommandId, Databases, Local, PubSubAsk, Server, TABLE, answer, find,
-    resolve,
+    Action, COUNT, Client, CommandError, CommandId, Databases, Label, Local, PubSubAsk, Server, Space, TABLE,
+    answer, find, key_uses, resolve,
 };
 use pinion_command::protocol::resp::{Encoder, Protocol, Request};
 use pinion_shard::part::{Part, reply_of};
 use pinion_shard::transaction::{Abort, Session};
-use pinion_shard::{Keyspace, ReplyError, TypeFilter};
+use pinion_shard::{Keyspace, ReplyError, ScanPosition, TypeFilter};
 
 use super::convert::{REPLY_BYTES_MAX, SHORT_REPLY_BYTES};
 use super::stop::Stop;
-use super::{Caller, Scripts};
+use super::{Caller, Coverage, Question, Scripts};
 
 /// The messages of one script have at most this many bytes.
 const MESSAGES_BYTES_MAX: usize = 16 << 20;
@@ -30,6 +31,7 @@ const QUEUED_PAGES_MAX: usize = 256;
 pub struct Commands<'a> {
     pub scripts: &'a Scripts,
     pub caller: &'a Caller,
+    pub coverage: &'a OnceCell<Coverage>,
     /// SELECT changes it until the script ends.
     pub database: u8,
     pub is_read_only: bool,
@@ -76,7 +78,7 @@ impl Server for Face<'_> {
     fn settings(&self, _: &mut dyn FnMut(&str, &str)) {}
 }
 
-impl Commands<'_> {
+impl<'a> Commands<'a> {
     /// `redis.acl_check_cmd`.
     pub fn may_call(&self, request: Request<'_>) -> Vec<u8> {
         match find(request) {
@@ -179,12 +181,13 @@ impl Commands<'_> {
         Databases { selected: self.database, ..self.caller.databases }
     }
 
-    /// `redis.call`. Returns the encoded reply.
+    /// `redis.call`. Returns the encoded reply. The script ignores that unless it `is_used`.
     pub async fn call(
         &mut self,
         session: &mut Session,
         request: Request<'_>,
         protocol: Protocol,
+        is_used: bool,
     ) -> Result<Vec<u8>, Stop> {
         let mut reply = Vec::with_capacity(SHORT_REPLY_BYTES);
         let encoder = &mut Encoder::new(&mut reply, protocol);
@@ -194,7 +197,15 @@ impl Commands<'_> {
             Ok((_, Action::Local(local))) if has_no_effect(local) => {
                 return Ok(self.answer(local, &request, protocol, session.time_ms()));
             }
-            Ok((_, Action::PubSub(PubSubAsk::Publish(_)))) => self.publish(&request, encoder)?,
+            Ok((_, Action::PubSub(PubSubAsk::Publish(space)))) => {
+                self.keep_message(&request)?;
+                let count =
+                    if is_used { Box::pin(self.count_receivers(session, space, &request)).await } else { 0 };
+                encoder.integer(count);
+            }
+            Ok((command, action @ (Action::FlushAll | Action::FlushDb))) => {
+                Box::pin(self.flush(session, command, action, encoder)).await?;
+            }
             Ok((_, action)) if lists_keys(&action) => {
                 Box::pin(self.list_keys(session, &request, action, usize::MAX, encoder)).await?;
             }
@@ -210,6 +221,9 @@ impl Commands<'_> {
                     }
                     let parts = session.run(keyspace, operation.as_operation()).await?;
                     source.encode(|| reply_of(&parts), encoder);
+                    if self.caller.tracks_reads {
+                        self.track(command, &request);
+                    }
                 }
                 Err(_) => {
                     self.has_unsupported_call = true;
@@ -231,20 +245,62 @@ impl Commands<'_> {
         reply
     }
 
-    /// Keeps a message until the commit. Its receivers are not known before that, so it counts none.
-    fn publish(&mut self, request: &Request<'_>, encoder: &mut Encoder<'_>) -> Result<(), Stop> {
+    /// Reports the keys of a command that only reads. They stay locked until the core has taken them.
+    #[cold]
+    fn track(&self, command: CommandId, request: &Request<'_>) {
+        if let Some(spec) = Label::of(command, request).spec().filter(|spec| spec.has_flag("readonly")) {
+            for (at, _) in key_uses(spec, request) {
+                self.scripts.mailbox.note_read(self.caller.conn, request.arg(at));
+            }
+        }
+    }
+
+    async fn count_receivers(&self, session: &mut Session, space: Space, publish: &Request<'_>) -> i64 {
+        let count = self.scripts.mailbox.count_receivers(session.id(), space, publish.arg(1)).await;
+        count.try_into().unwrap_or(i64::MAX)
+    }
+
+    /// Keeps a message until the commit.
+    fn keep_message(&mut self, request: &Request<'_>) -> Result<(), Stop> {
         if self.messages.len() + request.args(0).map(<[u8]>::len).sum::<usize>() > MESSAGES_BYTES_MAX {
             let text = "TOOLONG a script may publish 16 MiB, so it was undone: send the messages after it";
             return Err(Stop::Ended(text.into()));
         }
         request.args(0).for_each(|argument| Part::Bulk(argument).put(&mut self.messages));
         self.message_count += 1;
-        encoder.integer(0);
         Ok(())
     }
 
-    /// KEYS, SCAN, DBSIZE or RANDOMKEY inside MULTI. Returns the encoded reply, or `None` if there are too many keys.
-    pub async fn list_queued(
+    async fn coverage(&self) -> &'a Coverage {
+        if let Some(known) = self.coverage.get() {
+            return known;
+        }
+        let coverage =
+            self.scripts.mailbox.ask(|answer| Question::Coverage { port: self.caller.port, answer }).await;
+        self.coverage.get_or_init(|| coverage)
+    }
+
+    /// FLUSHALL or FLUSHDB.
+    async fn flush(
+        &self,
+        session: &mut Session,
+        command: CommandId,
+        action: Action<'_>,
+        encoder: &mut Encoder<'_>,
+    ) -> Result<(), Abort> {
+        let Coverage { scope, is_replica } = self.coverage().await;
+        if *is_replica {
+            encoder.error(b"READONLY You can't write against a read only replica.");
+            return Ok(());
+        }
+        let (keyspace, flush, source) = step_of(self.database, command, action).expect("a flush is a step");
+        let parts = session.flush((keyspace, scope), flush.as_operation()).await?;
+        source.encode(|| reply_of(&parts), encoder);
+        Ok(())
+    }
+
+    /// A command on a whole database inside MULTI. Returns the encoded reply, or `None` if there are too many keys.
+    pub async fn run_queued(
         &mut self,
         session: &mut Session,
         request: Request<'_>,
@@ -252,6 +308,10 @@ impl Commands<'_> {
         let mut reply = Vec::new();
         let encoder = &mut Encoder::new(&mut reply, self.caller.protocol);
         match resolve(request, &self.caller.identity) {
+            Ok((command, action @ (Action::FlushAll | Action::FlushDb))) => {
+                self.flush(session, command, action, encoder).await?;
+                Ok(Some(reply))
+            }
             Ok((_, action)) => Ok(self
                 .list_keys(session, &request, action, QUEUED_PAGES_MAX, encoder)
                 .await?
@@ -272,7 +332,8 @@ impl Commands<'_> {
         pages_max: usize,
         encoder: &mut Encoder<'_>,
     ) -> Result<bool, Abort> {
-        let keyspace = Keyspace::of_database(self.database);
+        let scope = &self.coverage().await.scope;
+        let database = (Keyspace::of_database(self.database), scope);
         let put_all = |keys: &[Vec<u8>], encoder: &mut Encoder<'_>| {
             encoder.array(keys.len());
             keys.iter().for_each(|key| encoder.bulk(key));
@@ -281,7 +342,7 @@ impl Commands<'_> {
             Action::Scan { cursor, count, kind, .. } => {
                 let pattern = &pinion_command::command::scan_pattern(request);
                 let (next, keys) = session
-                    .scan(keyspace, cursor, (count as usize).min(64 * PAGE_KEYS), pattern, kind)
+                    .scan(database, cursor, (count as usize).min(64 * PAGE_KEYS), pattern, kind)
                     .await?;
                 encoder.array(2);
                 encoder.bulk_integer(next.cast_signed());
@@ -289,7 +350,14 @@ impl Commands<'_> {
                 return Ok(true);
             }
             Action::Keys { pattern, kind } => (0, pattern, kind),
-            Action::RandomKey => (self.random.u64(1..1 << 53), &b""[..], TypeFilter::Any),
+            Action::RandomKey => {
+                let slot = scope.pick_slot(self.random.u64(..));
+                let start = |slot: pinion_shard::Slot| {
+                    ScanPosition(u64::from(slot.0) << 48 | self.random.u64(..1 << 48))
+                };
+                let position = slot.map(start);
+                (position.map_or(0, ScanPosition::cursor), &b""[..], TypeFilter::Any)
+            }
             _ => (0, &b""[..], TypeFilter::Any),
         };
         let is_random = matches!(action, Action::RandomKey);
@@ -297,7 +365,7 @@ impl Commands<'_> {
         for pages in 1.. {
             let page;
             (cursor, page) =
-                session.scan(keyspace, cursor, if is_random { 16 } else { PAGE_KEYS }, pattern, kind).await?;
+                session.scan(database, cursor, if is_random { 16 } else { PAGE_KEYS }, pattern, kind).await?;
             count += page.len();
             if !matches!(action, Action::DbSize) {
                 bytes += page.iter().map(|key| key.len() + size_of_val(key)).sum::<usize>();

@@ -4,10 +4,12 @@
 //! [`Run`] is therefore a state machine: it is resumed with an answer, and returns its next [`Ask`].
 
 mod arguments;
+mod internals;
 mod meter;
 mod number;
 mod stack;
 mod state;
+mod strings;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -37,8 +39,8 @@ const IDLE_BYTES_MAX: usize = 8 << 20;
 pub enum Ask {
     /// A chance to do other work. The answer is ignored.
     Pause,
-    /// Run this command. The answer is its reply in this protocol.
-    Call(OwnedRequest, Protocol),
+    /// Run this command. The answer is its reply in this protocol. `is_used` is false if the script discards it.
+    Call { request: OwnedRequest, protocol: Protocol, is_used: bool },
     /// Tell whether the user may run this command. The answer is a RESP3 boolean or an error.
     MayCall(OwnedRequest),
 }

@@ -1,9 +1,9 @@
-//! The job of a command on scripts, or of a MULTI block that has one or lists keys.
+//! The job of a command on scripts, or of a MULTI block that has one or works on a whole database.
 //!
 //! It replies like EXEC, with an array of the replies of its steps. The reply of a script step is an
 //! array too: the encoded reply, and then the arguments of each PUBLISH.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use pinion_cluster::coordinator::{Job, Preparation, Program, Run};
@@ -24,7 +24,7 @@ use super::registry::{self, Ticket, Wanted};
 use super::source::{Digest, Failure, Flags, SOURCE_BYTES_MAX, Source, failure};
 use super::stop::Stop;
 use super::task::{self, Call};
-use super::{Caller, Scripts};
+use super::{Caller, Coverage, Scripts};
 
 /// A script that exceeds one of these bounds starts again in a session of its own. There it holds no
 /// locks of other jobs, and it can be killed. A core runs one such session at a time, and another for
@@ -58,6 +58,8 @@ struct ScriptJob {
     has_used_libraries: Cell<bool>,
     /// The runs that have come as far as their commit.
     commits: Cell<u32>,
+    /// The core is asked when a command first needs it.
+    coverage: OnceCell<Coverage>,
 }
 
 /// The job that checks `watches` and then runs `steps`.
@@ -83,7 +85,7 @@ pub fn job(
             Step::Operation(keyspace, operation) => {
                 declare(&mut declared, *keyspace, operation.as_operation())
             }
-            Step::Listing { request, .. } => {
+            Step::WholeDatabase { request, .. } => {
                 script_bytes += request.bytes();
                 link.groups().iter().for_each(|&group| declared.add_group(group));
             }
@@ -119,6 +121,7 @@ pub fn job(
         is_writer,
         has_used_libraries: Cell::new(false),
         commits: Cell::new(0),
+        coverage: OnceCell::new(),
     });
     Job { program, declared, is_shared: false, bytes: bytes + script_bytes }
 }
@@ -180,11 +183,12 @@ impl ScriptJob {
                     check_reply(&out, session)?;
                     continue;
                 }
-                Step::Script { database, .. } | Step::Listing { database, .. } => *database,
+                Step::Script { database, .. } | Step::WholeDatabase { database, .. } => *database,
             };
             let commands = Commands {
                 scripts: &self.scripts,
                 caller: &self.caller,
+                coverage: &self.coverage,
                 database,
                 is_read_only: false,
                 growth_refusal: self.caller.growth_refusal,
@@ -251,8 +255,8 @@ impl Runner<'_> {
     async fn step(&mut self, step: &Step, wanted: Option<Wanted>) -> Result<Vec<u8>, Stop> {
         let (ask, request) = match step {
             Step::Script { ask, request, .. } => (*ask, request),
-            Step::Listing { request, .. } => {
-                let reply = Box::pin(self.commands.list_queued(self.session, request.as_request())).await?;
+            Step::WholeDatabase { request, .. } => {
+                let reply = Box::pin(self.commands.run_queued(self.session, request.as_request())).await?;
                 return reply.ok_or_else(|| Stop::Ended(TOO_MANY_KEYS.into()));
             }
             Step::Operation(..) => unreachable!("the session runs it"),
@@ -292,8 +296,10 @@ impl Runner<'_> {
         let (mut answer, mut running, begun) = (Vec::new(), None, self.link.now());
         loop {
             answer = match run.resume(answer) {
-                Progress::Ask(Ask::Call(request, protocol)) => {
-                    self.commands.call(self.session, request.as_request(), protocol).await?
+                Progress::Ask(Ask::Call { request, protocol, is_used }) => {
+                    // The time of a script is limited, so the limits on work apply to each of its commands.
+                    self.session.forget_work();
+                    self.commands.call(self.session, request.as_request(), protocol, is_used).await?
                 }
                 Progress::Ask(Ask::MayCall(request)) => self.commands.may_call(request.as_request()),
                 Progress::Ask(Ask::Pause) => {

@@ -12,6 +12,7 @@
 //! | `registry` | stores scripts and libraries for all nodes, and caches them |
 //! | `job` | EVAL, FCALL, SCRIPT and FUNCTION as a program of the coordinator |
 //! | `commands` | the commands that a script calls |
+//! | `mailbox` | what scripts ask their core |
 //! | `busy` | SCRIPT KILL |
 
 mod busy;
@@ -21,6 +22,7 @@ mod engine;
 mod job;
 mod libraries;
 mod library;
+mod mailbox;
 mod registry;
 mod source;
 mod stop;
@@ -32,6 +34,7 @@ use std::cell::RefCell;
 
 pub use busy::Busy;
 pub use job::job;
+pub use mailbox::{Answer, Coverage, Mailbox, Question};
 use pinion_command::acl::{Denied, Identity, Users};
 use pinion_command::command::Databases;
 use pinion_command::protocol::resp::Protocol;
@@ -44,6 +47,8 @@ pub struct Scripts {
     registry: registry::Registry,
     /// The scripts that SCRIPT KILL can stop.
     pub busy: Busy,
+    /// The core must serve it whenever it runs its coordinator.
+    pub mailbox: Mailbox,
     /// The commands that answer without keys need some users, but never look at them.
     no_users: Users,
     /// The commands that scripts were denied, each with the command's name, the key or the channel.
@@ -53,8 +58,8 @@ pub struct Scripts {
 impl Scripts {
     /// An engine with an empty cache of scripts.
     pub fn new(busy: Busy) -> Self {
-        let (engine, registry, no_users, denials) = Default::default();
-        Self { engine, registry, busy, no_users, denials }
+        let (engine, registry, mailbox, no_users, denials) = Default::default();
+        Self { engine, registry, busy, mailbox, no_users, denials }
     }
 }
 
@@ -62,6 +67,10 @@ impl Scripts {
 pub struct Caller {
     /// Its connection.
     pub conn: ConnId,
+    /// The port that it has connected to, which decides the [`Coverage`].
+    pub port: Option<u16>,
+    /// Whether client-side caching tracks the keys that its scripts read.
+    pub tracks_reads: bool,
     /// Its user.
     pub identity: Identity,
     /// The protocol of its replies.

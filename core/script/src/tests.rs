@@ -88,7 +88,7 @@ fn a_dropped_script_ends_and_returns_its_state() {
     let engine = Engine::default();
     for script in catchers("redis.pcall('ping') while true do end") {
         let mut run = start(&engine, u64::MAX, &script);
-        while !matches!(run.resume(Vec::new()), Step::Ask(Ask::Call(..))) {}
+        while !matches!(run.resume(Vec::new()), Step::Ask(Ask::Call { .. })) {}
         drop(run);
         assert_eq!(reply(&engine, "return redis.call('ping')"), "+OK\r\n");
     }
@@ -248,4 +248,49 @@ fn a_run_leaves_nothing_to_the_next() {
     assert!(first.contains("0.33333333333333"), "{first}");
     assert_eq!(reply(&engine, script), first);
     assert_eq!(reply(&engine, "return false"), "$-1\r\n");
+}
+
+#[test]
+fn a_call_tells_whether_its_reply_is_used() {
+    let engine = Engine::default();
+    for (script, expected) in [
+        ("redis.call('ping')", false),
+        ("coroutine.wrap(function() redis.pcall('ping') end)()", false),
+        ("return redis.call('ping')", true),
+        ("if redis.call('ping') then end", true),
+        ("local _, reply = pcall(redis.call, 'ping')", true),
+    ] {
+        let mut run = start(&engine, STEPS, script);
+        let is_used = loop {
+            if let Step::Ask(Ask::Call { is_used, .. }) = run.resume(Vec::new()) {
+                break is_used;
+            }
+        };
+        assert_eq!(is_used, expected, "{script}");
+    }
+}
+
+#[test]
+fn long_keys_of_a_table_keep_the_order_of_unmodified_lua() {
+    let script = "local set, order = {}, {}
+        for i = 1, 12 do set[string.rep(i .. ':', 3 * i * i)] = i end
+        for _, i in pairs(set) do order[#order + 1] = i end
+        return {ok = table.concat(order, ' ')}";
+    assert_eq!(reply(&Engine::default(), script), "+6 2 4 7 3 12 10 1 11 9 8 5\r\n");
+}
+
+#[test]
+fn equal_long_strings_stay_identical_while_the_collector_runs() {
+    let script = "local padding, kept = string.rep('x', 1000), {}
+        for round = 1, 6 do
+            for i = 1, 3000 do
+                local text = i .. padding
+                if i % 10 == 0 then kept[text] = (kept[text] or 0) + 1 end
+            end
+            if round % 3 == 0 then collectgarbage() end
+        end
+        local count = 0
+        for _, rounds in pairs(kept) do assert(rounds == 6) count = count + 1 end
+        return count";
+    assert_eq!(reply(&Engine::default(), script), ":300\r\n");
 }

@@ -8,23 +8,32 @@
 //! | module | job |
 //! |---|---|
 //! | `queries` | turns commands into queries, and results into replies |
+//! | `admission` | limits the unanswered queries by their cost |
 //! | `batches` | sends batches and collects their results |
+//! | `delivery`, `matching` | run queries on this core's subscriptions, within a budget for each turn |
+//! | `receivers` | counts receivers for scripts |
 //! | `interest` | tells other nodes which messages this one needs |
 //! | `changes` | routes changed keys and redirected invalidations |
 //! | `load` | heat maps, which the bus also collects |
 //! | `setting` | spreads `notify-keyspace-events` through the cluster |
 
+mod admission;
 mod batches;
 mod changes;
+mod delivery;
 mod interest;
 pub mod load;
+mod matching;
 mod queries;
+mod receivers;
 mod setting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use admission::Admission;
 use batches::Pending;
+use delivery::Backlog;
 use interest::Interests;
 use pinion_cluster::cluster::Cluster;
 use pinion_cluster::cluster::peers::links::{BusPeer, Links};
@@ -38,6 +47,8 @@ use pinion_shard::{CoreId, EventClass, Interest, NodeId};
 use pinion_wal::Mono;
 use pinion_wal::collect::CollectTree as _;
 use queries::Batch;
+pub use receivers::Count;
+use receivers::Counts;
 
 use crate::connection::Connections;
 
@@ -98,8 +109,9 @@ pub struct Bus {
     /// The batches whose results are incomplete, by ticket.
     pending: BTreeMap<u64, Pending>,
     last_ticket: u64,
-    /// The bytes of this core's own batches among them.
-    unanswered_bytes: usize,
+    admission: Admission,
+    backlog: Backlog,
+    counts: Counts,
     /// Receivers per query in the last batch.
     fan_out: usize,
     peers: Peers,
@@ -129,7 +141,9 @@ impl Bus {
             open: Batch::default(),
             pending: BTreeMap::new(),
             last_ticket: 0,
-            unanswered_bytes: 0,
+            admission: Admission::default(),
+            backlog: Backlog::default(),
+            counts: Counts::default(),
             fan_out: 0,
             peers: Peers::default(),
             interests: Interests::default(),
@@ -153,8 +167,12 @@ impl Bus {
 
     /// When the bus needs the next turn.
     pub fn next_deadline(&self, now: Mono) -> Option<Mono> {
+        if self.admission.is_due || !self.backlog.is_empty() {
+            return Some(now);
+        }
         let retry = self.owes_flush.then(|| now.plus_millis(changes::RETRY_MILLIS));
-        self.first_awaiting_peers().map(|(deadline, _)| deadline).into_iter().chain(retry).min()
+        let peers = self.first_awaiting_peers().map(|(deadline, _)| deadline);
+        peers.into_iter().chain(retry).chain(self.counts.next_deadline()).min()
     }
 }
 
@@ -228,14 +246,23 @@ impl Context<'_> {
         if !feed.changes.is_empty() || self.bus.owes_flush {
             self.send_changes(outbox);
         }
+        if !self.bus.backlog.is_empty() {
+            self.run_backlog(outbox);
+        }
         if !self.connections.router.feed.events.is_empty() {
             self.send_events(outbox);
         }
         if !self.connections.router.feed.committed.is_empty() {
-            self.run_committed(outbox);
+            self.take_committed();
+        }
+        if self.bus.admission.is_due {
+            self.release_held(outbox);
         }
         if !self.bus.open.is_empty() {
             self.send_batch(outbox);
+        }
+        if !self.bus.counts.is_empty() {
+            self.follow_counts(outbox);
         }
     }
 

@@ -51,7 +51,7 @@ pub use census::{KeyCount, KeyCounts};
 pub use command::execute::fields::{FieldAct, FieldOperation, FieldOverflow, field_operations};
 pub use command::execute::float::{is_finite_float, is_float};
 pub use command::operation;
-pub use command::read::{encoding as string_encoding, glob_matches};
+pub use command::read::{Glob, encoding as string_encoding, glob_matches};
 pub use command::tx::Lanes;
 pub use command::{
     BitOp, Command, Control, Expire, ExpireWhen, LcsAnswer, ObjectField, Read, SetWhen, TypeFilter,

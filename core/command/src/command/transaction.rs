@@ -56,6 +56,7 @@ pub struct Transaction {
     writes: bool,
     /// Whether a queued command concerns scripts or functions, or lists keys.
     has_scripts: bool,
+    has_flush: bool,
     has_info: bool,
     /// Whether CLIENT SETNAME or CLIENT SETINFO is queued.
     names_client: bool,
@@ -139,6 +140,10 @@ impl Transaction {
 
     pub const fn has_scripts(&self) -> bool {
         self.has_scripts
+    }
+
+    pub const fn has_flush(&self) -> bool {
+        self.has_flush
     }
 
     pub const fn has_info(&self) -> bool {
@@ -266,7 +271,10 @@ impl Transaction {
             }
             Some(Action::BetweenDatabases(command)) if command.swaps() => self.span.needs_session = true,
             Some(Action::BetweenDatabases(command)) => command.keys().into_iter().for_each(claim),
-            Some(Action::FlushAll | Action::FlushDb) => self.span.add_all(),
+            Some(Action::FlushAll | Action::FlushDb) => {
+                self.span.add_all();
+                self.has_flush = true;
+            }
             Some(Action::Script(ask)) => {
                 (self.has_scripts, self.writes) = (true, self.writes || ask.writes())
             }

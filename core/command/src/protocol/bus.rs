@@ -194,6 +194,10 @@ tagged! {
         12 Load { column_ms: u32, columns: u32 },
         /// Result: an encoded heat map.
         13 Loaded { query: u32, map: &'a [u8] },
+        /// Query: count the receivers that a message would have. Needs feature level 3.
+        14 Receivers { space: Space, channel: &'a [u8] },
+        /// Result: the steps that a query costs the busiest core. It comes last, where an older node ignores it.
+        15 Cost { steps: u64 },
     }
 }
 

@@ -124,6 +124,18 @@ impl<'a> Lua<'a> {
         &self.shared.context
     }
 
+    #[cfg(test)]
+    pub(super) const fn thread(&self) -> *mut ffi::lua_State {
+        self.state
+    }
+
+    /// Whether the caller of the running function takes any of its results.
+    #[inline]
+    pub fn are_results_used(&self) -> bool {
+        // SAFETY: the thread is live.
+        unsafe { super::internals::are_results_used(self.state) }
+    }
+
     /// Suspends the script until its caller has answered.
     pub fn ask(&self, ask: Ask) -> Done<Vec<u8>> {
         self.shared.ask(ask)

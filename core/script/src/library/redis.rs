@@ -97,7 +97,10 @@ fn call(lua: &mut Lua<'_>, raises: bool) -> Done<Return> {
             lua.push_error_reply(&text);
             return Ok(Return::Values(1));
         }
-        request => lua.ask(Ask::Call(request?, lua.context().protocol.get()))?,
+        request => {
+            let (protocol, is_used) = (lua.context().protocol.get(), lua.are_results_used());
+            lua.ask(Ask::Call { request: request?, protocol, is_used })?
+        }
     };
     answer(lua, &reply, raises)
 }

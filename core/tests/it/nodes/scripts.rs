@@ -1,5 +1,9 @@
 //! Scripts on a cluster: atomic across groups, stored for all nodes, and limited.
 
+use pinion_core::cluster::Advertising;
+use pinion_shard::members::Level;
+
+use super::pubsub::{heard, say};
 use super::*;
 use crate::turn::{request, roomy};
 
@@ -158,15 +162,202 @@ fn an_endless_script_of_slow_steps_can_be_killed_and_ends_by_itself() {
 }
 
 #[test]
-fn a_tracking_client_learns_of_changes_to_the_keys_of_its_script() {
-    let mut cluster = start(903, 1, 2);
+fn a_tracking_client_learns_of_changes_to_the_keys_that_its_script_has_read() {
+    let mut cluster = start(903, 2, 4);
     let [reader, writer] = [0, 1].map(|node| cluster.connect(node, 0));
-    for line in ["HELLO 3", "CLIENT TRACKING ON"] {
-        answer(&mut cluster, reader, line);
+    say(&mut cluster, reader, "HELLO 3; CLIENT TRACKING ON");
+    let invalidated = |cluster: &mut Cluster| {
+        say(cluster, writer, "MSET a 1 b 1 c 1 d 1 declared 1");
+        let pushes = heard(cluster, reader, 100);
+        let mut keys = Vec::from_iter(pushes.lines().skip(5).step_by(6));
+        keys.sort_unstable();
+        keys.join(" ")
+    };
+    // The declared key chooses the core of the script.
+    for declared in ["a", "b", "c", "d", "declared"] {
+        let script = "redis.call('get', 'a') return #redis.call('mget', 'b', 'c')";
+        assert_eq!(ask(&mut cluster, reader, &["EVAL", script, "1", declared]), ":2\r\n");
+        assert_eq!(invalidated(&mut cluster), "a b c", "{declared}");
     }
-    assert_eq!(ask(&mut cluster, reader, &["EVAL", "return redis.call('get', KEYS[1])", "1", "k"]), "_\r\n");
-    assert_eq!(eval(&mut cluster, writer, "return redis.call('incr', 'k')"), ":1\r\n");
-    assert_eq!(lines(&mut cluster, reader, 6), ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
+    let [read_a, read_b] = ["a", "b"].map(|key| format!("EVAL return(redis.call('get','{key}')) 0"));
+    for (commands, expected) in [
+        (format!("MULTI; {read_a}; EXEC"), "a"),
+        (format!("CLIENT TRACKING ON OPTIN; {read_a}; CLIENT CACHING YES; {read_b}; {read_a}"), "b"),
+    ] {
+        say(&mut cluster, reader, &commands);
+        assert_eq!(invalidated(&mut cluster), expected, "{commands}");
+    }
+}
+
+fn start_in_cluster_mode(default: u64, cores: u16) -> Cluster {
+    let options =
+        NodeOptions { cluster: Some(Advertising::default()), ..NodeOptions::small(cores, 6, seed(default)) };
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(3 * MILLIS, |_| false);
+    cluster
+}
+
+#[test]
+fn publish_in_a_script_counts_the_receivers_of_all_nodes() {
+    for mut cluster in [start(909, 2, 4), start_in_cluster_mode(909, 2)] {
+        let publisher = cluster.connect(0, 0);
+        let library = "#!lua name=l\nredis.register_function('f', function() return redis.call('publish', 'c', 'm') end)";
+        ask(&mut cluster, publisher, &["FUNCTION", "LOAD", library]);
+        assert_eq!(eval(&mut cluster, publisher, "return redis.call('publish', 'c', 'm')"), ":0\r\n");
+        let subscriptions = [
+            (2, 1, "SUBSCRIBE c"),
+            (1, 0, "PSUBSCRIBE c* d*"),
+            (0, 1, "SUBSCRIBE c"),
+            (0, 0, "PSUBSCRIBE ?"),
+        ];
+        let mut subscribers = Vec::new();
+        for (node, core, command) in subscriptions {
+            subscribers.push(cluster.connect(node, core));
+            say(&mut cluster, subscribers[subscribers.len() - 1], command);
+            let count = format!(":{}\r\n", subscribers.len());
+            let all = "PUBLISH c m; EVAL return(redis.call('publish','c','m')) 0; FCALL f 0";
+            assert_eq!(say(&mut cluster, publisher, all), count.repeat(3));
+            let block = say(&mut cluster, publisher, &format!("MULTI; {all}; EXEC"));
+            assert!(block.ends_with(&format!("*3\r\n{}", count.repeat(3))), "{block}");
+        }
+        assert_eq!(heard(&mut cluster, subscribers[0], 0).matches("message").count(), 4 * 6);
+        let sharded = "return redis.call('spublish', 'c', 'm')";
+        assert_eq!(eval(&mut cluster, publisher, sharded), ":0\r\n");
+        let attempts = [0, 1, 2].map(|node| {
+            let subscriber = cluster.connect(node, 1);
+            say(&mut cluster, subscriber, "SSUBSCRIBE c")
+        });
+        let count = attempts.iter().filter(|reply| reply.contains("ssubscribe")).count();
+        assert_eq!(eval(&mut cluster, publisher, sharded), format!(":{count}\r\n"));
+    }
+}
+
+#[test]
+fn publish_in_a_script_does_not_return_0_for_a_node_that_cannot_count() {
+    let mut options = vec![NodeOptions::small(1, 2, seed(910)); 3];
+    options[2].level = Level(2);
+    let mut cluster = Cluster::start(options);
+    cluster.run_until(MILLIS, |_| false);
+    let [publisher, subscriber] = [0, 2].map(|node| cluster.connect(node, 0));
+    say(&mut cluster, subscriber, "SUBSCRIBE c");
+    assert_eq!(eval(&mut cluster, publisher, "return redis.call('publish', 'c', 'm')"), ":1\r\n");
+    cluster.run_until(100, |_| false);
+    assert_eq!(eval(&mut cluster, publisher, "return redis.call('publish', 'other', 'm')"), ":0\r\n");
+}
+
+#[test]
+fn in_cluster_mode_scripts_and_transactions_cover_only_the_slots_of_their_node() {
+    let mut cluster = start_in_cluster_mode(911, 2);
+    let clients = [0, 1, 2].map(|node| cluster.connect(node, 0));
+    let fill = "for i = 1, 60 do redis.call('set', 'key:' .. i, 'v') end return 1";
+    eval(&mut cluster, clients[0], fill);
+    let sizes = |cluster: &mut Cluster| clients.map(|client| say(cluster, client, "DBSIZE"));
+    let keys_in = |reply: String| {
+        let mut keys = Vec::from_iter(reply.lines().filter(|it| it.starts_with("key:")).map(str::to_owned));
+        keys.sort();
+        keys
+    };
+    let full = sizes(&mut cluster);
+    let owned = clients.map(|client| keys_in(say(&mut cluster, client, "KEYS *")));
+    let walk = "local at, all = '0', {} repeat local page = redis.call('scan', at, 'count', 3) at = page[1]
+        for _, key in ipairs(page[2]) do all[#all + 1] = key end until at == '0' return all";
+    for ((client, owned), size) in clients.into_iter().zip(&owned).zip(&full) {
+        assert!((1..60).contains(&owned.len()));
+        assert_eq!(&eval(&mut cluster, client, "return redis.call('dbsize')"), size);
+        assert!(say(&mut cluster, client, "MULTI; DBSIZE; EXEC").ends_with(size));
+        for script in [walk, "return redis.call('keys', '*')"] {
+            send(&mut cluster, client, &["EVAL", script, "1", &owned[0]]);
+            assert_eq!(&keys_in(heard(&mut cluster, client, 200)), owned, "{script}");
+        }
+        for listing in ["KEYS *", "SCAN 0 COUNT 100"] {
+            assert_eq!(&keys_in(say(&mut cluster, client, &format!("MULTI; {listing}; EXEC"))), owned);
+        }
+        let random = keys_in(say(&mut cluster, client, &format!("MULTI; {}EXEC", "RANDOMKEY; ".repeat(8))));
+        assert!(random.len() == 8 && random.iter().all(|key| owned.contains(key)), "{random:?}");
+    }
+    for flush in ["EVAL redis.call('flushall') 0", "EVAL redis.call('flushdb') 0", "MULTI; FLUSHALL; EXEC"] {
+        say(&mut cluster, clients[0], flush);
+        assert_eq!(sizes(&mut cluster), [":0\r\n", &full[1], &full[2]], "{flush}");
+        eval(&mut cluster, clients[0], fill);
+    }
+    // The keys of other nodes keep what the script has written before, and stay readable.
+    let script = "redis.call('mset', ARGV[1], 'a', ARGV[2], 'b') redis.call('flushall')
+        return table.concat({redis.call('exists', ARGV[1]), redis.call('get', ARGV[2]), redis.call('get', ARGV[3])})";
+    send(&mut cluster, clients[0], &["EVAL", script, "0", &owned[0][0], &owned[1][0], &owned[2][0]]);
+    assert_eq!(lines(&mut cluster, clients[0], 2), "$3\r\n0bv\r\n");
+    assert_eq!(say(&mut cluster, clients[1], &format!("GET {}", owned[1][0])), "$1\r\nb\r\n");
+    assert_eq!(sizes(&mut cluster), [":0\r\n", &full[1], &full[2]]);
+}
+
+/// Deletes the keys that match, and returns their number.
+const DELETE_MATCHES: &str = "
+    local at, deleted = '0', 0
+    repeat
+        local page = redis.call('scan', at, 'match', ARGV[1])
+        at = page[1]
+        for _, key in ipairs(page[2]) do deleted = deleted + redis.call('del', key) end
+    until at == '0'
+    return deleted";
+
+#[test]
+fn a_scan_loop_needs_far_fewer_round_trips_than_pages() {
+    let mut cluster = start_alone(912, 2);
+    let client = cluster.connect(0, 0);
+    let fill = "for i = 1, 10000 do redis.call('set', (i % 100 == 0 and 'few:' or 'many:') .. i, 'v') end";
+    eval(&mut cluster, client, fill);
+    let turns = |cluster: &mut Cluster| cluster.node_mut(0).expect("it runs").machine_mut(1).counted().turns;
+    for (pattern, matches) in [("none:*", 0), ("few:*", 100), ("many:*", 9_900)] {
+        cluster.run_until(100, |_| false);
+        let before = turns(&mut cluster);
+        let reply = ask(&mut cluster, client, &["EVAL", DELETE_MATCHES, "0", pattern]);
+        assert_eq!(reply, format!(":{matches}\r\n"));
+        // The other core has half of the keys, so a client would ask it for 500 pages.
+        let taken = turns(&mut cluster) - before;
+        println!("{pattern} took {taken} turns");
+        assert!(taken < 250, "{pattern} took {taken} turns");
+    }
+    assert_eq!(ask(&mut cluster, client, &["DBSIZE"]), ":0\r\n");
+}
+
+#[test]
+fn a_scan_loop_sees_what_its_script_changes_meanwhile() {
+    let mut cluster = start_alone(913, 2);
+    let client = cluster.connect(0, 0);
+    for (change, expected) in [
+        ("", 0),
+        ("redis.call('set', key, 'w')", 0),
+        ("redis.call('del', key)", 1),
+        ("redis.call('del', key) redis.call('sadd', key, 1)", 1),
+        ("redis.call('flushall')", 1),
+        ("redis.call('select', 1)", 1),
+        ("if i == 1 then redis.call('swapdb', 0, 1) end", 1),
+    ] {
+        say(&mut cluster, client, "FLUSHALL");
+        eval(&mut cluster, client, "for i = 1, 200 do redis.call('set', i, 'v') end");
+        // Returns 0 if it has found each key once, and 1 if it has found none after the change.
+        let script = format!(
+            "local at, found, before = '0', 0, nil
+            repeat
+                local page = redis.call('scan', at, 'count', 7, 'type', 'string')
+                at, found = page[1], found + #page[2]
+                if found >= 20 and not before then
+                    before = found
+                    for i = 1, 200 do local key = i {change} end
+                end
+            until at == '0'
+            return found == 200 and 0 or found == before and 1 or -found"
+        );
+        assert_eq!(eval(&mut cluster, client, &script), format!(":{expected}\r\n"), "{change}");
+    }
+}
+
+#[test]
+fn the_work_limit_of_a_transaction_applies_to_each_command_of_a_script() {
+    let mut cluster = start_alone(914, 1);
+    let client = cluster.connect(0, 0);
+    ask(&mut cluster, client, &["SET", "k", &"v".repeat(500_000)]);
+    let script = "for i = 1, 2500 do redis.call('exists', 'k') end return 1";
+    assert_eq!(eval(&mut cluster, client, script), ":1\r\n");
 }
 
 #[test]

@@ -141,17 +141,14 @@ fn sets_and_hash_fields_report_their_events() {
 fn invalidation_does_not_overtake_the_reply_with_the_old_value() {
     let mut node = node(704);
     let [reader, writer] = [0, 0].map(|core| node.connect(core));
-    say(&mut node, reader, "HELLO 3; CLIENT TRACKING on");
+    say(&mut node, reader, "HELLO 3; PINION ORDER RELAXED; CLIENT TRACKING on");
     let routes = Routes::of(node.machine_mut(0).owner().layout());
     let is_local = |key: &&str| routes.of_key(&pinion_shard::Key::new(key.as_bytes())).core == CoreId(0);
     let (local, stalled): (Vec<&str>, Vec<&str>) = "a b c d e f g h".split(' ').partition(is_local);
     say(&mut node, writer, &format!("SET {} old", local[0]));
     node.pause(1, 400);
     let reads = node.machine_mut(0).counted().reads;
-    node.send(
-        reader,
-        &[words(&format!("STRLEN {}", stalled[0])), words(&format!("GET {}", local[0]))].concat(),
-    );
+    node.send(reader, &[words(&format!("GET {}", stalled[0])), words(&format!("GET {}", local[0]))].concat());
     assert!(node.run_until(100, |node| node.machine_mut(0).counted().reads == reads + 2));
     expect(&mut node, writer, &words(&format!("SET {} new", local[0])), "+OK\r\n");
     node.run_until(2_000, |_| false);
@@ -191,4 +188,78 @@ fn evicted_keys_are_invalidated_and_a_broken_redirect_is_reported() {
         format!("+OK\r\n>2\r\n$21\r\ntracking-redir-broken\r\n{id}")
     );
     assert!(say(&mut node, client, "CLIENT INFO").contains("flags=tR "));
+}
+
+/// Subscribes on core 1 to `*`, and to 1,000 patterns that never match. Returns the subscriber.
+fn subscribe_to_many_patterns(node: &mut Node, before: &str, after: &str) -> ClientId {
+    let (subscriber, patterns) = (node.connect(1), (0..1_000).map(|it| format!(" {before}{it}{after}")));
+    say(node, subscriber, &format!("PSUBSCRIBE *{}", String::from_iter(patterns)));
+    subscriber
+}
+
+fn turns(node: &mut Node) -> u64 {
+    node.machine_mut(1).counted().turns
+}
+
+#[test]
+fn costly_messages_take_many_turns_and_let_other_publishers_pass() {
+    let channel = "c".repeat(60);
+    let publishes = String::from_iter((0..400).map(|number| format!("PUBLISH {channel} #{number}; ")));
+    for flood in [
+        format!("{publishes}PING"),
+        format!("MULTI; {publishes}EXEC"),
+        format!("EVAL for\ti=0,399\tdo\tredis.call('publish','{channel}','#'..i)end 0"),
+    ] {
+        let mut node = node(707);
+        let subscriber = subscribe_to_many_patterns(&mut node, "*", "?");
+        let ([flooder, other], before) = ([0, 0].map(|core| node.connect(core)), turns(&mut node));
+        node.send(flooder, &flood.split("; ").flat_map(words).collect::<Vec<_>>());
+        assert!(node.run_until(MILLIS, |node| !node.received(subscriber).is_empty()));
+        expect(&mut node, other, &words("PUBLISH c #other"), ":1\r\n");
+        let has_all =
+            |received: &[u8]| received.rsplit(|&byte| byte == b'#').take(2).any(|it| it.starts_with(b"399"));
+        assert!(node.run_until(MILLIS, |node| has_all(node.received(subscriber))));
+        let taken = turns(&mut node) - before;
+        let received = heard(&mut node, subscriber);
+        let mut messages = Vec::from_iter(received.lines().filter_map(|line| line.strip_prefix('#')));
+        let position = messages.iter().position(|it| *it == "other").expect("it was counted");
+        messages.remove(position);
+        assert_eq!(messages, Vec::from_iter((0..400).map(|number| number.to_string())));
+        assert!(taken >= 40 && position < 200, "{taken} turns, position {position}: {flood:.20}");
+        let counts = heard(&mut node, flooder).matches(":1\r\n").count();
+        assert_eq!(counts, if flood.starts_with("EVAL") { 0 } else { 400 });
+    }
+}
+
+#[test]
+fn patterns_with_other_literal_prefixes_cost_no_turns() {
+    let mut node = node(708);
+    let subscriber = subscribe_to_many_patterns(&mut node, "user:", ":*");
+    let (publisher, before) = (node.connect(0), turns(&mut node));
+    let publishes = String::from_iter((0..1_000).map(|user| format!("PUBLISH user:{user}:name m; ")));
+    node.send(publisher, &format!("MULTI; {publishes}EXEC").split("; ").flat_map(words).collect::<Vec<_>>());
+    let last = b"user:999:*\r\n$13\r\nuser:999:name\r\n$1\r\nm\r\n";
+    assert!(node.run_until(MILLIS, |node| node.received(subscriber).ends_with(last)));
+    let taken = turns(&mut node) - before;
+    assert!(taken < 18, "{taken} turns");
+    assert_eq!(heard(&mut node, publisher).matches(":2\r\n").count(), 1_000);
+}
+
+#[test]
+fn a_key_is_broadcast_for_exactly_the_prefixes_that_it_has() {
+    let mut node = node(709);
+    let prefixes = ["a", "aa", "ab", "aba", "abb", "abc", "b", "ba"];
+    let clients = prefixes.map(|prefix| {
+        let client = node.connect(1);
+        say(&mut node, client, &format!("HELLO 3; CLIENT TRACKING on BCAST PREFIX {prefix}"));
+        client
+    });
+    let writer = node.connect(0);
+    for key in ["0", "a", "abb", "abbz", "abd", "ac", "b0", "c"] {
+        say(&mut node, writer, &format!("SET {key} v"));
+        for (prefix, client) in prefixes.into_iter().zip(clients) {
+            let expected = if key.starts_with(prefix) { invalidation(key) } else { String::new() };
+            assert_eq!(heard(&mut node, client), expected, "{prefix} {key}");
+        }
+    }
 }

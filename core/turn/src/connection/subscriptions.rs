@@ -4,13 +4,13 @@
 //! message overtakes the confirmation of its subscription, and none follows that of its end.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::rc::Rc;
 
 use pinion_command::command::CommandError;
 use pinion_command::protocol::bus::{Bit, Space};
 use pinion_command::protocol::resp::{Encoder, Protocol, Request};
 use pinion_host::ConnId;
-use pinion_shard::glob_matches;
 
 use super::Connections;
 use super::conn::{Connection, UNSENT_BYTES_MAX};
@@ -45,9 +45,9 @@ impl Subscriptions {
         self.tables[space as usize].get(name).map_or(0, BTreeSet::len)
     }
 
-    /// The names that have subscribers.
-    pub fn names(&self, space: Space) -> impl ExactSizeIterator<Item = &[u8]> {
-        self.tables[space as usize].keys().map(|name| &name[..])
+    /// The names that have subscribers, each with those.
+    pub const fn table(&self, space: Space) -> &BTreeMap<Rc<[u8]>, BTreeSet<ConnId>> {
+        &self.tables[space as usize]
     }
 
     /// The bits of the node's filter that the subscriptions need.
@@ -194,38 +194,38 @@ impl Connections {
         self.refresh_listeners();
     }
 
-    /// Delivers a message to the subscribers on this core, and returns their number.
-    pub fn publish(&mut self, space: Space, channel: &[u8], message: &[u8]) -> u64 {
-        let Self { subscriptions, router, .. } = self;
-        let (mut count, mut slow) = (0, Vec::new());
-        let mut deliver = |subscribers: &BTreeSet<ConnId>, parts: &[&[u8]]| {
-            // RESP2 and RESP3 differ only in the first byte.
-            let mut encoded = Vec::with_capacity(parts.iter().map(|part| part.len() + 16).sum());
-            let mut encoder = Encoder::new(&mut encoded, Protocol::Resp2);
-            encoder.array(parts.len());
-            parts.iter().for_each(|part| encoder.bulk(part));
-            for &conn in subscribers {
-                let Some(connection) = router.conns.get(conn) else { continue };
-                encoded[0] = if connection.protocol() == Protocol::Resp2 { b'*' } else { b'>' };
-                if !router.push_unless_slow(conn, &encoded) {
-                    slow.push(conn);
-                }
-            }
-            count += subscribers.len() as u64;
+    /// Sends a message to at most `count_max` subscribers of a name, and returns their number. It begins after
+    /// `last`. It leaves the last receiver there if others are left, and else `None`.
+    pub fn deliver(
+        &mut self,
+        (space, name): (Space, &[u8]),
+        channel: &[u8],
+        message: &[u8],
+        last: &mut Option<ConnId>,
+        count_max: usize,
+    ) -> usize {
+        let from = last.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let Some(subscribers) = self.subscriptions.tables[space as usize].get(name) else { return 0 };
+        let parts: &[&[u8]] = match space {
+            Space::Channel => &[b"message", channel, message],
+            Space::Shard => &[b"smessage", channel, message],
+            Space::Pattern => &[b"pmessage", name, channel, message],
         };
-        if let Some(subscribers) = subscriptions.tables[space as usize].get(channel) {
-            let kind: &[u8] = if space == Space::Shard { b"smessage" } else { b"message" };
-            deliver(subscribers, &[kind, channel, message]);
-        }
-        if space == Space::Channel {
-            for (pattern, subscribers) in &subscriptions.tables[Space::Pattern as usize] {
-                if glob_matches(pattern, channel) {
-                    deliver(subscribers, &[b"pmessage", pattern, channel, message]);
-                }
+        // RESP2 and RESP3 differ only in the first byte.
+        let mut encoded = Vec::with_capacity(parts.iter().map(|part| part.len() + 16).sum());
+        let mut encoder = Encoder::new(&mut encoded, Protocol::Resp2);
+        encoder.array(parts.len());
+        parts.iter().for_each(|part| encoder.bulk(part));
+        let (mut left, mut count, mut slow) = (subscribers.range((from, Bound::Unbounded)), 0, Vec::new());
+        for &conn in left.by_ref().take(count_max) {
+            (*last, count) = (Some(conn), count + 1);
+            let Some(connection) = self.router.conns.get(conn) else { continue };
+            encoded[0] = if connection.protocol() == Protocol::Resp2 { b'*' } else { b'>' };
+            if !self.router.push_unless_slow(conn, &encoded) {
+                slow.push(conn);
             }
         }
-        slow.sort_unstable();
-        slow.dedup();
+        *last = left.next().and(*last);
         slow.into_iter().for_each(|conn| self.cut_for_untaken(conn));
         count
     }

@@ -3,6 +3,7 @@
 //! | invariant | reason |
 //! |---|---|
 //! | a key is remembered before its read is sent | a write right after the read must find it |
+//! | a key that a script reads is remembered before its lock ends | likewise |
 //! | an invalidation waits for the replies that are owed when it arrives | one of them may hold the old value |
 //! | a client's own write does not forget a key under NOLOOP | a later read may have been sent already |
 //! | a key that leaves the table is invalidated | later writes would go unnoticed |
@@ -24,7 +25,8 @@ const KEY_BYTES: usize = 192;
 const READER_BYTES: usize = 16;
 /// Invalidations that wait for one client are replaced by a flush beyond this many bytes.
 const HELD_BYTES_MAX: usize = 1 << 20;
-/// One turn copies this many bytes of keys for BCAST clients. Further clients get a flush instead.
+/// One turn collects this many bytes of keys for prefixes, and copies as many for BCAST clients. Further prefixes
+/// and clients get a flush instead.
 const BROADCAST_BYTES_MAX: usize = 16 << 20;
 /// What one waiting invalidation costs besides its keys.
 const HELD_OVERHEAD_BYTES: usize = 64;
@@ -42,6 +44,8 @@ struct Tracker {
     caching_until: Option<Place>,
     /// Whether the client may have cached anything since the last flush.
     may_cache: bool,
+    /// Whether the keys that the scripts of its current command read are tracked.
+    tracks_scripts: bool,
 }
 
 /// The clients that track a prefix.
@@ -50,6 +54,8 @@ struct Prefix {
     clients: BTreeSet<ConnId>,
     /// The keys that changed in this turn. Each has its writer, or 0 if there were several.
     changed: BTreeMap<Vec<u8>, u64>,
+    /// Whether further keys have changed, for which there was no room.
+    has_overflowed: bool,
 }
 
 /// An invalidation for a client other than the one that has read the keys.
@@ -71,6 +77,9 @@ pub struct Trackers {
     /// The key that was evicted last. Eviction goes round the table.
     evicted: Vec<u8>,
     prefixes: BTreeMap<Vec<u8>, Prefix>,
+    /// The prefixes with changes in this turn, and the memory of those changes.
+    changed_prefixes: BTreeSet<Vec<u8>>,
+    changed_bytes: usize,
     /// The clients with held invalidations.
     waiting: BTreeSet<ConnId>,
 }
@@ -92,13 +101,55 @@ impl Trackers {
         self.readers += usize::from(self.keys.entry(key.to_vec()).or_default().insert(conn));
     }
 
-    /// Remembers the keys of a request if it only reads.
+    /// Remembers the keys of a request if it only reads. A script reports its keys when it runs.
     fn remember_read(&mut self, command: CommandId, request: &Request<'_>, conn: ConnId) {
-        // What a script reads shows only when it runs, so all its declared keys count as read.
-        let spec = Label::of(command, request).spec();
-        if let Some(spec) = spec.filter(|spec| spec.has_flag("readonly") || spec.group == "scripting") {
-            self.clients.get_mut(&conn).expect("its tracking is on").may_cache = true;
+        let Some(spec) = Label::of(command, request).spec() else { return };
+        let tracker = self.clients.get_mut(&conn).expect("its tracking is on");
+        if spec.group == "scripting" {
+            (tracker.may_cache, tracker.tracks_scripts) = (true, true);
+        } else if spec.has_flag("readonly") {
+            tracker.may_cache = true;
             key_uses(spec, request).into_iter().for_each(|(at, _)| self.remember(request.arg(at), conn));
+        }
+    }
+
+    /// Whether the scripts of a client's current command must report the keys that they read.
+    #[inline]
+    pub fn tracks_scripts_of(&self, conn: ConnId) -> bool {
+        self.clients.get(&conn).is_some_and(|tracker| tracker.tracks_scripts)
+    }
+
+    /// Remembers a key that a script has read, unless its client has left.
+    pub fn remember_script_read(&mut self, conn: ConnId, key: &[u8]) {
+        if let Some(tracker) = self.clients.get_mut(&conn) {
+            tracker.may_cache = true;
+            self.remember(key, conn);
+        }
+    }
+
+    /// Notes a changed key for each of its tracked prefixes, from the longest on.
+    fn note_for_prefixes(&mut self, key: &[u8], writer: u64) {
+        let mut end = Bound::Included(key);
+        // No name after the last one up to `end` is a prefix of the key.
+        while let Some((name, prefix)) =
+            self.prefixes.range_mut::<[u8], _>((Bound::Unbounded, end)).next_back()
+        {
+            let common = &key[..name.iter().zip(key).take_while(|(a, b)| a == b).count()];
+            if common.len() < name.len() {
+                end = Bound::Included(common);
+                continue;
+            }
+            end = Bound::Excluded(common);
+            if prefix.changed.is_empty() && !prefix.has_overflowed {
+                self.changed_prefixes.insert(name.clone());
+            }
+            if self.changed_bytes > BROADCAST_BYTES_MAX {
+                prefix.has_overflowed = true;
+                continue;
+            }
+            self.changed_bytes += key.len() + HELD_OVERHEAD_BYTES;
+            let known = prefix.changed.entry(key.to_vec()).or_insert(writer);
+            *known = if *known == writer { writer } else { 0 };
         }
     }
 
@@ -171,6 +222,7 @@ impl Connections {
         trackers.waiting.remove(&conn);
         if trackers.is_empty() {
             trackers.forget_keys();
+            (trackers.changed_prefixes, trackers.changed_bytes) = Default::default();
         }
         self.count_tracking();
         self.refresh_listeners();
@@ -187,6 +239,7 @@ impl Connections {
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         let Some(tracking) = connection.session.client.tracking.as_deref_mut() else { return };
         let tracker = self.trackers.clients.get_mut(&conn).expect("its tracking is on");
+        tracker.tracks_scripts = false;
         let transaction = connection.transaction.as_deref().filter(|transaction| transaction.is_open());
         // CLIENT CACHING applies to the next command other than CLIENT, or to a whole transaction.
         let place = connection.ring.next_place();
@@ -225,12 +278,7 @@ impl Connections {
                 Item::Request { .. } => writer = 0,
                 Item::Key { key } => {
                     self.invalidate_readers(key, writer);
-                    let prefixes =
-                        self.trackers.prefixes.iter_mut().filter(|(name, _)| key.starts_with(name));
-                    for (_, prefix) in prefixes {
-                        let known = prefix.changed.entry(key.to_vec()).or_insert(writer);
-                        *known = if *known == writer { writer } else { 0 };
-                    }
+                    self.trackers.note_for_prefixes(key, writer);
                 }
                 Item::Flush {} => self.invalidate_all(true),
                 _ => {}
@@ -300,10 +348,13 @@ impl Connections {
 
     fn hold_broadcasts(&mut self) {
         let (mut prefixes, mut bytes) = (std::mem::take(&mut self.trackers.prefixes), 0);
-        for prefix in prefixes.values_mut().filter(|prefix| !prefix.changed.is_empty()) {
-            let changed = std::mem::take(&mut prefix.changed);
+        self.trackers.changed_bytes = 0;
+        for name in std::mem::take(&mut self.trackers.changed_prefixes) {
+            let Some(prefix) = prefixes.get_mut(&name) else { continue };
+            let (changed, has_overflowed) =
+                (std::mem::take(&mut prefix.changed), std::mem::take(&mut prefix.has_overflowed));
             for connection in prefix.clients.iter().filter_map(|&conn| self.router.conns.get(conn)) {
-                if bytes > BROADCAST_BYTES_MAX {
+                if has_overflowed || bytes > BROADCAST_BYTES_MAX {
                     self.trackers.hold(connection, Vec::new());
                     continue;
                 }

@@ -3,23 +3,26 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_command::command::Grid;
 use pinion_command::protocol::bus::{Item, Items, Packet};
 use pinion_host::Outbox;
+use pinion_script::Answer;
+use pinion_shard::CoreId;
 use pinion_shard::traffic::HeatMap;
-use pinion_shard::{CoreId, glob_matches};
 use pinion_wal::Mono;
 
+use super::delivery::Recipient;
 use super::interest::Selection;
 use super::queries::Waiter;
 use super::{Bus, Context, LinkSet, encoded};
 
 /// A reply waits this long for another node.
-const PEER_MILLIS_MAX: u64 = 500;
+pub(super) const PEER_MILLIS_MAX: u64 = 500;
 /// The bytes of names in the results of one batch.
 const NAME_BYTES_MAX: usize = 16 << 20;
 /// What a name costs besides its bytes.
 const NAME_OVERHEAD_BYTES: usize = 48;
+/// A lower cost of a query is not reported. The bytes of the window are then the tighter limit.
+const REPORTED_STEPS_MIN: u64 = 256;
 
 /// The merged results of a batch, by the number of the query.
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub(super) struct Results {
     names: BTreeMap<u32, BTreeSet<Vec<u8>>>,
     name_bytes: usize,
     pub maps: BTreeMap<u32, HeatMap>,
+    /// What a query costs the busiest core.
+    pub query_steps: u64,
 }
 
 impl Results {
@@ -39,14 +44,14 @@ impl Results {
         self.names.get(&query)
     }
 
-    fn add(&mut self, query: u32, count: u64) {
+    pub fn add(&mut self, query: u32, count: u64) {
         if count > 0 {
             let sum = self.counts.entry(query).or_default();
             *sum = sum.saturating_add(count);
         }
     }
 
-    fn add_name(&mut self, query: u32, name: &[u8]) {
+    pub fn add_name(&mut self, query: u32, name: &[u8]) {
         if self.name_bytes > NAME_BYTES_MAX {
             self.add(query, 1);
         } else if self.names.entry(query).or_default().insert(name.to_vec()) {
@@ -59,6 +64,7 @@ impl Results {
             match result {
                 Item::Counted { query, count } => self.add(query, count),
                 Item::Named { query, name } => self.add_name(query, name),
+                Item::Cost { steps } => self.query_steps = self.query_steps.max(steps),
                 Item::Loaded { query, map } => {
                     self.maps.get_mut(&query).into_iter().for_each(|own| own.add_encoded(map))
                 }
@@ -67,7 +73,7 @@ impl Results {
         }
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.counts.iter().for_each(|(&query, &count)| Item::Counted { query, count }.put(&mut out));
         for (&query, names) in &self.names {
@@ -78,12 +84,15 @@ impl Results {
             map.encode(&mut encoded);
             Item::Loaded { query, map: &encoded }.put(&mut out);
         }
+        if self.query_steps >= REPORTED_STEPS_MIN {
+            Item::Cost { steps: self.query_steps }.put(&mut out);
+        }
         out
     }
 }
 
 /// Who waits for the results of a batch.
-enum Origin {
+pub(super) enum Origin {
     Clients {
         waiters: Vec<Waiter>,
         bytes: usize,
@@ -91,14 +100,19 @@ enum Origin {
     },
     /// A core of another node, and its ticket.
     Guest(CoreId, u64),
+    /// A script that counts receivers. `is_partial` says that some may be missing.
+    Script {
+        answer: Answer<u64>,
+        is_partial: bool,
+    },
 }
 
 /// A batch whose results are incomplete.
 pub(super) struct Pending {
     origin: Origin,
     results: Results,
-    /// The siblings that have not answered.
-    siblings: usize,
+    /// The cores of this node that have not answered.
+    cores: usize,
     /// The links that have not answered.
     peers: LinkSet,
     deadline: Mono,
@@ -120,39 +134,14 @@ impl Bus {
 }
 
 impl Context<'_> {
-    /// Runs queries on this core.
-    fn evaluate(&mut self, queries: Items<'_>, is_foreign: bool) -> Results {
-        let mut results = Results::default();
-        // A cluster client asks every node, and adds the replies itself.
-        let is_counted = !(is_foreign && self.cluster.is_advertised());
-        for (query, item) in (0..).zip(queries.iter()) {
-            match item {
-                Item::Publish { space, channel, message } => {
-                    results.add(query, self.connections.publish(space, channel, message));
-                }
-                Item::Count { space, channel } if is_counted => {
-                    results.add(query, self.connections.subscriptions.count(space, channel) as u64);
-                }
-                Item::List { space, pattern } if is_counted => {
-                    let names = self.connections.subscriptions.names(space);
-                    let names = names.filter(|name| pattern == b"*" || glob_matches(pattern, name));
-                    names.for_each(|name| results.add_name(query, name));
-                }
-                Item::Load { column_ms: column_ms @ 1.., columns: columns @ 1..=Grid::COLUMNS_MAX } => {
-                    results.maps.insert(query, self.history.draw(column_ms, columns));
-                    results.add(query, (self.bus.core.0 == 0).into());
-                }
-                Item::Find { client } if !is_foreign => {
-                    results.add(query, self.connections.find_client(client).is_some().into());
-                }
-                _ => {}
-            }
-        }
-        results
-    }
-
     /// Sends a batch to the siblings with subscribers, or to all. Returns to how many it went.
-    fn ask_siblings(&mut self, ask: Packet<'_>, bytes: usize, asks_all: bool, outbox: &mut Outbox) -> usize {
+    pub(super) fn ask_siblings(
+        &mut self,
+        ask: Packet<'_>,
+        bytes: usize,
+        asks_all: bool,
+        outbox: &mut Outbox,
+    ) -> usize {
         let (audience, own) = (self.bus.audience.snapshot().clone(), self.bus.core.0);
         let mut asked = 0;
         for core in
@@ -170,7 +159,7 @@ impl Context<'_> {
 
     /// Sends each node the part of a batch that it needs, if the queue of its link is at most `quarters`
     /// full. Returns the links on which something was sent.
-    fn ask_peers(&mut self, ticket: u64, queries: Items<'_>, quarters: usize) -> LinkSet {
+    pub(super) fn ask_peers(&mut self, ticket: u64, queries: Items<'_>, quarters: usize) -> LinkSet {
         if self.bus.peers.up.is_empty() {
             return LinkSet::new();
         }
@@ -202,7 +191,7 @@ impl Context<'_> {
         let queries = Items(&events);
         self.ask_siblings(Packet::Ask { ticket: 0, is_foreign: false, queries }, events.len(), false, outbox);
         self.ask_peers(0, queries, 2);
-        self.evaluate(queries, false);
+        self.evaluate(queries, false, Results::default(), Recipient::Nobody, outbox);
     }
 
     /// Sends the queries of this core's clients.
@@ -211,28 +200,43 @@ impl Context<'_> {
         let (queries, bytes) = (Items(&batch.queries), batch.queries.len());
         let ask = Packet::Ask { ticket, is_foreign: false, queries };
         let siblings = self.ask_siblings(ask, bytes, batch.needs_all_cores, outbox);
-        let mut peers = if batch.needs_peers { self.ask_peers(ticket, queries, 3) } else { LinkSet::new() };
-        peers.retain(|place| !self.bus.peers.late.contains(place));
-        self.bus.unanswered_bytes += bytes;
+        let peers = if batch.needs_peers { self.ask_peers(ticket, queries, 3) } else { LinkSet::new() };
+        self.bus.admission.note_sent(batch.count, bytes);
         let origin = Origin::Clients { waiters: batch.waiters, bytes, queries: batch.count };
-        let results = self.evaluate(queries, false);
-        let deadline = self.clock.now.mono.plus_millis(PEER_MILLIS_MAX);
-        self.await_results(ticket, Pending { origin, results, siblings, peers, deadline });
+        let results = self.survey(queries, false);
+        self.collect((ticket, origin), (queries, results), (siblings, peers), outbox);
+    }
+
+    /// Runs a batch on this core, and waits for that and for the siblings and links that were asked.
+    pub(super) fn collect(
+        &mut self,
+        (ticket, origin): (u64, Origin),
+        (queries, results): (Items<'_>, Results),
+        (siblings, mut peers): (usize, LinkSet),
+        outbox: &mut Outbox,
+    ) {
+        peers.retain(|place| !self.bus.peers.late.contains(place));
+        let (is_foreign, deadline) =
+            (matches!(origin, Origin::Guest(..)), self.clock.now.mono.plus_millis(PEER_MILLIS_MAX));
+        let has_subscribers = !self.connections.subscriptions.is_empty();
+        let cores = siblings + usize::from(has_subscribers);
+        self.await_results(ticket, Pending { origin, results, cores, peers, deadline });
+        if has_subscribers {
+            self.evaluate(queries, is_foreign, Results::default(), Recipient::Own(ticket), outbox);
+        }
     }
 
     /// Passes the batch of another node to the cores of this one.
     pub(super) fn relay(&mut self, guest: CoreId, its_ticket: u64, queries: Items<'_>, outbox: &mut Outbox) {
         let ticket = if its_ticket == 0 { 0 } else { self.bus.next_ticket() };
         let ask = Packet::Ask { ticket, is_foreign: true, queries };
-        let results = self.evaluate(queries, true);
+        let results = self.survey(queries, true);
         let siblings = self.ask_siblings(ask, queries.0.len(), !results.maps.is_empty(), outbox);
-        if ticket != 0 {
-            let (origin, deadline) = (Origin::Guest(guest, its_ticket), self.clock.now.mono);
-            self.await_results(
-                ticket,
-                Pending { origin, results, siblings, peers: LinkSet::new(), deadline },
-            );
+        if ticket == 0 {
+            return self.evaluate(queries, true, results, Recipient::Nobody, outbox);
         }
+        let origin = Origin::Guest(guest, its_ticket);
+        self.collect((ticket, origin), (queries, results), (siblings, LinkSet::new()), outbox);
     }
 
     pub(super) fn answer_sibling(
@@ -243,20 +247,18 @@ impl Context<'_> {
         queries: Items<'_>,
         outbox: &mut Outbox,
     ) {
-        let results = self.evaluate(queries, is_foreign);
-        if ticket != 0 {
-            self.send_to_sibling(core, Packet::Answer { ticket, results: Items(&results.encode()) }, outbox);
-        }
+        let recipient = if ticket == 0 { Recipient::Nobody } else { Recipient::Sibling(core, ticket) };
+        self.evaluate(queries, is_foreign, self.survey(queries, is_foreign), recipient, outbox);
     }
 
-    /// Takes the answer that came on a link, or from a sibling.
+    /// Takes the answer that came on a link, or from a core of this node.
     pub(super) fn take_answer(&mut self, link: Option<usize>, ticket: u64, results: Items<'_>) {
         if let Some(place) = link {
             self.bus.peers.late.remove(&place);
         }
         let Some(mut pending) = self.bus.pending.remove(&ticket) else { return };
         if link.is_none_or(|place| pending.peers.remove(&place)) {
-            pending.siblings -= usize::from(link.is_none());
+            pending.cores -= usize::from(link.is_none());
             pending.results.merge(results);
         }
         self.await_results(ticket, pending);
@@ -276,6 +278,9 @@ impl Context<'_> {
     /// Completes batches without the answers of some links.
     pub(super) fn stop_awaiting(&mut self, links: &LinkSet) {
         for (ticket, mut pending) in std::mem::take(&mut self.bus.pending) {
+            if let Origin::Script { is_partial, .. } = &mut pending.origin {
+                *is_partial |= !pending.peers.is_disjoint(links);
+            }
             pending.peers.retain(|place| !links.contains(place));
             self.await_results(ticket, pending);
         }
@@ -283,7 +288,7 @@ impl Context<'_> {
 
     /// Keeps a batch that lacks answers, and completes any other.
     fn await_results(&mut self, ticket: u64, pending: Pending) {
-        if pending.siblings > 0 || !pending.peers.is_empty() {
+        if pending.cores > 0 || !pending.peers.is_empty() {
             self.bus.pending.insert(ticket, pending);
             return;
         }
@@ -292,10 +297,11 @@ impl Context<'_> {
             Origin::Guest(guest, ticket) => {
                 self.send_to_guest(guest, Packet::Answer { ticket, results: Items(&results.encode()) });
             }
+            Origin::Script { answer, is_partial } => answer.give(results.count(0).max(is_partial.into())),
             Origin::Clients { waiters, bytes, queries } => {
                 let receivers = results.counts.values().fold(0u64, |sum, count| sum.saturating_add(*count));
                 self.bus.fan_out = (receivers / u64::from(queries.max(1))) as usize;
-                self.bus.unanswered_bytes -= bytes;
+                self.bus.admission.note_answered(queries, bytes, results.query_steps, self.clock.now.mono);
                 self.reply(waiters, &results);
             }
         }

@@ -1,26 +1,21 @@
 //! Turns commands into the queries of a batch, and the results into replies.
 
-use pinion_command::command::{CommandError, Grid, PubSubAsk, Tracking};
+use std::rc::Rc;
+
+use pinion_command::command::{Grid, PubSubAsk, Tracking};
 use pinion_command::protocol::bus::{Item, Space};
 use pinion_command::protocol::resp::{Encoder, Request};
+use pinion_host::ConnId;
 use pinion_host::observe::stages::Stage;
-use pinion_host::{ConnId, Outbox};
 
 use super::Context;
+use super::admission::Block;
 use super::batches::Results;
 use super::load::encode_heat_map;
 use crate::connection::conn::{Fence, Place};
-use crate::connection::router::Committed;
 
-/// The bytes of a core's unanswered queries beyond which new ones are refused.
-const UNANSWERED_BYTES_MAX: usize = 64 << 20;
-/// Beyond this many, a client waits for its earlier replies before it sends another query.
-const WINDOW_BYTES: usize = 256 << 10;
 /// What the delivery of a message to one receiver counts in the per-turn budget, besides its bytes.
 const DELIVERY_BYTES: usize = 32;
-
-const OVERLOADED: CommandError<'static> =
-    CommandError::Text("OVERLOADED Too many messages are being delivered: try again later");
 
 /// How results become a reply. The number is that of the first query.
 pub(super) enum Form {
@@ -65,7 +60,8 @@ pub(super) enum Waiter {
     Tracking(ConnId, Place, u32, Box<Tracking>),
     /// PINION KEYVIZ with ALL, its query, and the number of members.
     Load(ConnId, Place, u32, u64),
-    Exec(Committed, Vec<Form>),
+    /// A command of a script or MULTI block, with its index there.
+    Deferred(Rc<Block>, usize, Form),
 }
 
 /// The queries of one turn.
@@ -97,7 +93,7 @@ impl Batch {
     }
 
     /// Adds the queries of PUBLISH, SPUBLISH or PUBSUB.
-    fn push_command(&mut self, ask: PubSubAsk, request: &Request<'_>, is_cluster: bool) -> Form {
+    pub fn push_command(&mut self, ask: PubSubAsk, request: &Request<'_>, is_cluster: bool) -> Form {
         self.needs_peers |= !is_cluster || matches!(ask, PubSubAsk::Publish(_));
         match ask {
             PubSubAsk::Publish(space) => Form::Count(self.push(Item::Publish {
@@ -122,22 +118,6 @@ impl Batch {
 }
 
 impl Context<'_> {
-    fn unanswered_bytes(&self) -> usize {
-        self.bus.unanswered_bytes + self.bus.open.queries.len()
-    }
-
-    /// Whether a client that is owed a reply must wait before it sends another query.
-    pub fn is_window_full(&self) -> bool {
-        self.unanswered_bytes() >= WINDOW_BYTES
-    }
-
-    /// Fails if the bus takes no further query. The limit keeps room in the queues of the links.
-    pub fn admit(&self) -> Result<(), CommandError<'static>> {
-        let link_bytes = self.cluster.peering.as_ref().map(|peering| peering.links.queue_bytes_max() / 2);
-        let bytes_max = link_bytes.unwrap_or(usize::MAX).clamp(2 * WINDOW_BYTES, UNANSWERED_BYTES_MAX);
-        if self.unanswered_bytes() < bytes_max { Ok(()) } else { Err(OVERLOADED) }
-    }
-
     /// Starts PUBLISH, SPUBLISH or PUBSUB.
     pub fn query(&mut self, conn: ConnId, ask: PubSubAsk, request: &Request<'_>) {
         if let Err(error) = self.admit() {
@@ -186,23 +166,6 @@ impl Context<'_> {
         place
     }
 
-    /// Starts the pub/sub commands of the transactions that have committed.
-    pub(super) fn run_committed(&mut self, outbox: &mut Outbox) {
-        for committed in std::mem::take(&mut self.connections.router.feed.committed) {
-            // Several large transactions must not form one packet.
-            if self.bus.open.queries.len() >= WINDOW_BYTES {
-                self.send_batch(outbox);
-            }
-            let router = &mut self.connections.router;
-            let plan = router.gatherings.get_mut(committed.gathering).plan().expect("it is an EXEC");
-            let is_cluster = self.cluster.is_advertised();
-            let forms =
-                plan.deferred().map(|(ask, request)| self.bus.open.push_command(ask, &request, is_cluster));
-            let forms = forms.collect();
-            self.bus.open.waiters.push(Waiter::Exec(committed, forms));
-        }
-    }
-
     /// Answers the commands of a batch.
     pub(super) fn reply(&mut self, waiters: Vec<Waiter>, results: &Results) {
         let router = &mut self.connections.router;
@@ -214,9 +177,7 @@ impl Context<'_> {
             reply.clear();
             let conn = match &waiter {
                 Waiter::Command(conn, ..) | Waiter::Tracking(conn, ..) | Waiter::Load(conn, ..) => *conn,
-                Waiter::Exec(committed, _) => {
-                    self.connections.router.gatherings.get_mut(committed.gathering).conn
-                }
+                Waiter::Deferred(block, ..) => block.conn,
             };
             let protocol =
                 self.connections.router.conns.get(conn).map(|conn| conn.protocol()).unwrap_or_default();
@@ -249,15 +210,9 @@ impl Context<'_> {
                     encode_heat_map(&results.maps[&query], Some(missing), user, &mut encoder);
                     place
                 }
-                Waiter::Exec(committed, forms) => {
-                    let router = &mut self.connections.router;
-                    let plan = router.gatherings.get_mut(committed.gathering).plan().expect("it is an EXEC");
-                    plan.resolve_deferred(forms.iter().map(|form| {
-                        let mut encoded = Vec::new();
-                        form.encode(results, &mut Encoder::new(&mut encoded, protocol));
-                        encoded
-                    }));
-                    router.finish_exec(&committed);
+                Waiter::Deferred(block, index, form) => {
+                    form.encode(results, &mut encoder);
+                    self.answer_deferred(&block, index, std::mem::take(&mut reply));
                     continue;
                 }
             };

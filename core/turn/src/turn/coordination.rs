@@ -146,7 +146,9 @@ impl<O: Owner> Core<O> {
     }
 
     pub(super) fn needs_coordinator(&self, transaction: &Transaction) -> bool {
-        transaction.has_scripts() || self.is_spread(transaction.span())
+        transaction.has_scripts()
+            || self.is_spread(transaction.span())
+            || (transaction.has_flush() && self.cluster.has_scopes())
     }
 
     /// Whether a job must wait for the earlier commands of its connection. Only other jobs keep their
@@ -154,8 +156,10 @@ impl<O: Owner> Core<O> {
     pub(super) fn must_delay_job(&self, conn: ConnId) -> bool {
         let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
         let follows_jobs = connection.fence.as_ref().is_some_and(|fence| fence.admits_jobs);
-        let may_follow =
-            follows_jobs && connection.ring.len() < PIPELINED_JOBS_MAX && self.has_room_for_pipelines();
+        let may_follow = follows_jobs
+            && connection.ring.len() < PIPELINED_JOBS_MAX
+            && self.has_room_for_pipelines()
+            && !self.bus.holds_messages_of(conn);
         !connection.ring.is_empty() && !may_follow
     }
 
@@ -303,7 +307,9 @@ impl<O: Owner> Core<O> {
         if !self.has_coordination() {
             return None;
         }
-        let replies = (!self.connections.router.coordinated.is_empty()).then_some(Mono(0));
+        let has_input =
+            !self.connections.router.coordinated.is_empty() || self.scripts.mailbox.has_questions();
+        let replies = has_input.then_some(Mono(0));
         let recovers = self.owner.has_open_transactions() && !self.shutdown.has_begun();
         let recovery = recovers.then(|| self.coordinator.recovery.next_look());
         let next = [replies, recovery, self.coordinator.next_deadline()].into_iter().flatten().min();
@@ -370,7 +376,7 @@ impl<O: Owner> Core<O> {
                 break;
             }
         }
-        self.note_script_denials();
+        self.serve_scripts();
         let (statistics, counters) = (link.take_statistics(), &mut self.connections.router.counters);
         counters.transaction_conflicts += statistics.conflicts;
         counters.transaction_recoveries += statistics.recoveries;

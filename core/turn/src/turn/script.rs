@@ -6,12 +6,15 @@ use pinion_command::command::transaction::Step;
 use pinion_command::command::{CommandId, ScriptAsk, Span};
 use pinion_command::protocol::resp::Request;
 use pinion_host::ConnId;
-use pinion_script::{self as script, Caller};
+use pinion_script::{self as script, Caller, Coverage, Question};
 use pinion_shard::Key;
+use pinion_shard::members::Level;
 use pinion_shard::operation::OperationBuf;
+use pinion_shard::transaction::Scope;
 
 use super::Core;
 use crate::connection::Flow;
+use crate::pubsub::Count;
 
 impl<O: Owner> Core<O> {
     #[inline(never)]
@@ -67,6 +70,8 @@ impl<O: Owner> Core<O> {
         let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
         let caller = Caller {
             conn,
+            port: connection.session.local.port(),
+            tracks_reads: self.connections.trackers.tracks_scripts_of(conn),
             identity: connection.session.client.identity.clone(),
             protocol: connection.protocol(),
             databases: self.databases(conn),
@@ -76,8 +81,24 @@ impl<O: Owner> Core<O> {
         script::job(&self.scripts, &self.coordinator.link, caller, watches, steps)
     }
 
-    /// Adds the commands that scripts were denied to the ACL log.
-    pub(super) fn note_script_denials(&mut self) {
+    /// Takes what scripts have left for this core: questions, keys to track, and denials for the ACL log.
+    pub(super) fn serve_scripts(&mut self) {
+        for question in self.scripts.mailbox.take_questions() {
+            match question {
+                Question::Receivers { space, channel, answer } => {
+                    let may_ask_peers = self.level() >= Level::RELEASE_0_4;
+                    self.bus().count_receivers(Count { space, channel, may_ask_peers, answer });
+                }
+                Question::Coverage { port, answer } => {
+                    let scope =
+                        Scope::new(self.cluster.scope(port).map(|place| self.cluster.routes.slots_of(place)));
+                    answer.give(Coverage { scope, is_replica: self.cluster.upstream().is_some() });
+                }
+            }
+        }
+        for (conn, key) in self.scripts.mailbox.take_reads() {
+            self.connections.trackers.remember_script_read(conn, &key);
+        }
         for (conn, denied, object) in self.scripts.denials.take() {
             self.admin().note_denial(conn, denied.into(), &object, None);
         }

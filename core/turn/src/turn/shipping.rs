@@ -6,6 +6,8 @@
 //! |---|---|
 //! | the outstanding jobs of a connection are on one core | only a coordinator keeps their order |
 //! | only scripts of users without restrictions travel | the other core cannot log a denial for the connection |
+//! | the scripts of a tracking client stay | its core must remember the keys while they are locked |
+//! | the scripts that arrive on a core's own port stay | KEYS, FLUSHALL and the like cover the slots of that core |
 
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::coordinator::Position;
@@ -35,6 +37,7 @@ fn may_ship(connection: &Connection, shipped_bytes: usize, request: &Request<'_>
     let identity = &connection.session.client.identity;
     identity.is_unrestricted()
         && !identity.is_gateway()
+        && connection.session.client.tracking.is_none()
         && shipped_bytes + bytes_of(request) <= SHIPPED_BYTES_MAX
 }
 
@@ -59,6 +62,10 @@ impl<O: Owner> Core<O> {
         let connection = self.connections.router.conns.get(conn).filter(|_| self.settings.cores > 1)?;
         if !connection.ring.is_empty() && !planted::is("shipped-script-overtakes") {
             return connection.fence.as_ref()?.shipped.map(|(core, _)| core);
+        }
+        let core_ports = self.settings.cluster.as_ref().map_or(&[][..], |it| &it.core_ports);
+        if core_ports.iter().any(|&port| connection.session.local.port() == Some(port)) {
+            return None;
         }
         let mut cores = [None; KEYS_MAX];
         for (core, key) in cores.iter_mut().zip(request.args(3).take(key_count)) {
@@ -127,6 +134,8 @@ impl<O: Owner> Core<O> {
         };
         let caller = Caller {
             conn,
+            port: None,
+            tracks_reads: false,
             identity,
             protocol: if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
             databases: Databases {

@@ -31,6 +31,10 @@ pub(super) fn is_queued(action: &Action<'_>) -> bool {
     }
 }
 
+const fn is_flush(action: &Action<'_>) -> bool {
+    matches!(action, Action::FlushAll | Action::FlushDb)
+}
+
 impl<O: Owner> Core<O> {
     pub(super) fn transaction(&mut self, conn: ConnId, ask: TransactionAsk, request: Request<'_>) -> Flow {
         let transaction = self.connections.transaction(conn);
@@ -278,8 +282,10 @@ impl<O: Owner> Core<O> {
                     block.push_script(Step::script(ask, &request, databases.selected));
                     continue;
                 }
-                Ok((_, action)) if lists_keys(&action) => {
-                    block.push_script(Step::Listing {
+                Ok((_, action))
+                    if lists_keys(&action) || (is_flush(&action) && self.cluster.has_scopes()) =>
+                {
+                    block.push_script(Step::WholeDatabase {
                         request: (&request).into(),
                         database: databases.selected,
                     });

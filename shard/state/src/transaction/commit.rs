@@ -53,7 +53,7 @@ impl Ballot<'_> {
         let secondaries = self.locked.groups.keys().copied().filter(|&group| group != primary);
         let secondaries: Vec<GroupId> = secondaries.filter(has_keys).filter(validates).collect();
         let prepares: Vec<_> = secondaries.iter().map(|&group| self.prepare_record(group, primary)).collect();
-        let changes_databases = self.shares[&primary].changes_databases();
+        let changes_databases = self.shares.values().any(Share::changes_databases);
         let is_small = self.shares.values().map(Share::bytes).sum::<usize>() <= INHERITED_BYTES_MAX
             && !changes_databases;
         if is_small

@@ -37,7 +37,7 @@ pub use session::{ROUNDS_ASIDE_MAX, Session, Terms, await_locks};
 pub use timeout::postpone;
 
 pub use crate::command::tx::{
-    Abort, Answer, AppendedRows, Footprint, LentRows, Link, LocalGroups, Ranges, Request, Statistics,
+    Abort, Answer, AppendedRows, Footprint, LentRows, Link, LocalGroups, Ranges, Request, Scope, Statistics,
 };
 pub use crate::encoding::key::RECORD_KEYSPACE;
 pub use crate::replicated::records::{Open, Standing, TransactionId};

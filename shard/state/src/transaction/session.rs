@@ -20,7 +20,7 @@ use crate::membership::members::Level;
 use crate::operation::transaction::{AwaitLocks, Grant, Release};
 use crate::operation::{Operation, Sequence};
 use crate::transaction::commit::Ballot;
-use crate::transaction::{Abort, Footprint, Link};
+use crate::transaction::{Abort, Footprint, Link, TransactionId};
 use crate::{BoxFuture, Key, Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
 
 /// A moment between transactions.
@@ -57,6 +57,8 @@ pub struct Session {
     assumptions: Vec<(Keyspace, &'static [u8], Vec<u8>)>,
     /// See [`Session::report_append`].
     is_appended: Rc<Cell<bool>>,
+    /// The last scan of the current job.
+    walk: Option<Box<scan::Walk>>,
 }
 
 /// Locks the declared keys: first in all groups at once, and after a conflict one group at a time.
@@ -159,12 +161,18 @@ impl Session {
                 job_start: JobStart::default(),
                 assumptions: Vec::new(),
                 is_appended: Rc::default(),
+                walk: None,
             })
         })
     }
 
     fn remote(&mut self) -> &mut Remote {
         self.tx.remote_mut()
+    }
+
+    /// Tells it from all other sessions.
+    pub fn id(&mut self) -> TransactionId {
+        self.remote().id
     }
 
     /// The Unix time by which the session judges expiry, in milliseconds.
@@ -201,7 +209,13 @@ impl Session {
 
     /// Begins a job. The limits on work apply to each job anew.
     pub fn begin_job(&mut self) {
-        self.job_start = self.tx.begin_job();
+        (self.job_start, self.walk) = (self.tx.begin_job(), None);
+    }
+
+    /// Applies the limits on work anew within a job. The caller must then limit the time of the job.
+    #[inline]
+    pub const fn forget_work(&mut self) {
+        self.tx.forget_work();
     }
 
     /// Ends a job, and undoes its writes unless it `succeeded`. Returns the keys that it has asked for

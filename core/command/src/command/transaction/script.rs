@@ -20,8 +20,9 @@ pub enum Step {
         request: Rc<OwnedRequest>,
         database: u8,
     },
-    /// KEYS, SCAN, DBSIZE or RANDOMKEY. It runs, and replies, like a script with that one call.
-    Listing {
+    /// KEYS, SCAN, DBSIZE, RANDOMKEY, or a flush that may cover only some slots. It runs, and replies, like a script
+    /// with that one call.
+    WholeDatabase {
         request: OwnedRequest,
         database: u8,
     },
@@ -42,7 +43,7 @@ impl Step {
 }
 
 impl Block {
-    /// Adds a [`Step::Script`] or a [`Step::Listing`].
+    /// Adds a [`Step::Script`] or a [`Step::WholeDatabase`].
     pub fn push_script(&mut self, step: Step) {
         self.steps.push(step);
         self.plan.sources.push(Source::Script(Vec::new()));

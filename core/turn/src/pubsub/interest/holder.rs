@@ -48,7 +48,7 @@ impl Holder {
 /// A batch of queries, from which each link gets a part.
 pub(in crate::pubsub) struct Selection<'a> {
     queries: Items<'a>,
-    /// One for each query. Only messages have a probe.
+    /// One for each query. Only messages and counts of their receivers have a probe.
     probes: OnceCell<Vec<Option<Probe>>>,
 }
 
@@ -60,7 +60,9 @@ impl<'a> Selection<'a> {
     /// The queries that pass a filter, unless all do. The result is empty if none does.
     pub fn part_for(&self, filter: &Filter) -> Option<Vec<u8>> {
         let probe = |query| match query {
-            Item::Publish { space, channel, .. } => Some(Probe::of(space, channel)),
+            Item::Publish { space, channel, .. } | Item::Receivers { space, channel } => {
+                Some(Probe::of(space, channel))
+            }
             _ => None,
         };
         let probes = self.probes.get_or_init(|| self.queries.iter().map(probe).collect());

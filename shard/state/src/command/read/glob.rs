@@ -9,7 +9,7 @@ pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
 
 /// A match in progress.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Glob {
+pub struct Glob {
     /// The offsets in the pattern and in the text.
     at: (usize, usize),
     /// The same after the last star.

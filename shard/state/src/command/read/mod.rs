@@ -6,8 +6,7 @@ mod subsequence;
 
 use std::ops::Range;
 
-pub(crate) use glob::Glob;
-pub use glob::glob_matches;
+pub use glob::{Glob, glob_matches};
 pub(crate) use page::{KeyFilter, Page};
 pub(crate) use subsequence::longest_common_subsequence;
 

@@ -178,11 +178,12 @@ fn chunk_name(id: &TransactionId, number: usize) -> Vec<u8> {
 }
 
 impl Tx {
-    /// Divides the writes among the groups. A flush or a swap goes to every group in `locked`.
+    /// Divides the writes among the groups. A flush or a swap goes to every group in `locked` that it covers.
     pub async fn take_shares(&mut self, link: &Link, locked: &Locks) -> BTreeMap<GroupId, Share> {
         let mut shares = BTreeMap::<GroupId, Share>::new();
         while let Some(database) = self.overlay.pop_flush() {
-            locked.groups.keys().for_each(|&group| shares.entry(group).or_default().flushes.push(database));
+            let flushed = locked.groups.keys().filter(|&&group| !self.spares_group(group));
+            flushed.for_each(|&group| shares.entry(group).or_default().flushes.push(database));
         }
         let swapped =
             self.context.databases.entries().filter(|&(.., at)| at == UNCOMMITTED && self.has_swapped);

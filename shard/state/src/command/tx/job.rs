@@ -2,7 +2,7 @@
 
 use super::footprint::for_each_key;
 use super::{Context, Done, Interrupt, Remote, Removed, Reservation, Source, Stop, Tx};
-use crate::limits::FETCH_AHEAD_ROWS;
+use crate::limits::{FETCH_AHEAD_ROWS, TX_PACE_ROWS};
 use crate::operation::{Operation, Program};
 use crate::{GroupId, Keyspace, ReplyError, RowKind, Timestamp};
 
@@ -64,6 +64,12 @@ impl Tx {
             events: self.events.len(),
             removed_bytes: self.removed.bytes,
         }
+    }
+
+    /// Resets the work that counts against the limits, but not the progress towards the next pause.
+    #[inline]
+    pub const fn forget_work(&mut self) {
+        (self.processed_bytes, self.element_bytes, self.rows) = (0, 0, self.rows % TX_PACE_ROWS);
     }
 
     /// Undoes the effects of the current job.

@@ -172,8 +172,7 @@ impl Link {
 
     /// The groups that own a slot which `group` owned in the ranges of `earlier`.
     pub(crate) fn heirs_of(&self, group: GroupId, earlier: &Self) -> BTreeSet<GroupId> {
-        let slots = earlier.1.range_of(group).map_or(0..0, |(slots, _)| slots);
-        slots.map(|slot| self.group_of(Slot(slot))).collect_tree()
+        earlier.slots_of(group).map(|slot| self.group_of(Slot(slot))).collect_tree()
     }
 
     /// Whether it has the ranges of another link.
@@ -185,6 +184,11 @@ impl Link {
     #[must_use]
     pub fn group_of(&self, slot: Slot) -> GroupId {
         self.1.group_of(slot)
+    }
+
+    /// The slots that a group owns.
+    pub(crate) fn slots_of(&self, group: GroupId) -> Range<u16> {
+        self.1.range_of(group).map_or(0..0, |(slots, _)| slots)
     }
 
     /// The epoch of a group, if it owns slots.

@@ -38,6 +38,7 @@ mod remote;
 mod reservation;
 mod row_map;
 mod rows;
+mod scope;
 mod sorter;
 mod spill;
 mod stack;
@@ -67,6 +68,7 @@ pub(crate) use pieces::Pieces;
 pub(crate) use remote::Remote;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
+pub use scope::Scope;
 pub(crate) use sorter::Sorter;
 pub(crate) use stack::Changes;
 

@@ -72,6 +72,8 @@ pub(crate) struct Remote {
     pub(super) has_unfetched_keys: bool,
     /// Whether it has [spilled](super::spill) rows. `None` if it must not.
     pub has_spilled: Option<Rc<std::cell::Cell<bool>>>,
+    /// The groups that its flushes cover, if those are [not all](super::scope) that it has locked.
+    pub(super) flushed_groups: Option<std::collections::BTreeSet<GroupId>>,
     /// Each row with the safe point of its group at the time.
     cache: FxHashMap<Vec<u8>, (Version, Timestamp)>,
     cached_bytes: usize,
@@ -123,6 +125,7 @@ impl Remote {
             first_deadline_ms: u64::MAX,
             has_unfetched_keys: false,
             has_spilled: None,
+            flushed_groups: None,
             cache: FxHashMap::default(),
             cached_bytes: 0,
             used: Default::default(),

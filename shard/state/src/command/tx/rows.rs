@@ -153,9 +153,15 @@ impl Tx {
     #[inline]
     fn written(&self, row: &[u8], hash: u64, bytes_max: usize) -> Option<Version> {
         let Some(cell) = self.overlay.get(row, hash) else {
-            return self.overlay.flushes(row).then_some(None);
+            return (self.overlay.flushes(row) && !self.spares_row(row)).then_some(None);
         };
         Some(Some(Stored::copy(self.context.env.at, cell.map_or(Cell::Tombstone, Cell::Inline), bytes_max)))
+    }
+
+    /// Whether this transaction has written, deleted or flushed a key.
+    pub fn has_written(&self, key: Key<'_>) -> bool {
+        let row = self.metadata_row(&key);
+        self.written(&row, Tree::hash(&row), 0).is_some()
     }
 
     /// Returns a row from the overlay or from memory, or else the disk read that finds it. It copies
