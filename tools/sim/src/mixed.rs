@@ -12,6 +12,7 @@
 //! | under the fault of a minority, a client of a healthy node gets no error | `client` |
 //! | no replica halts, and voters change only if a majority of them holds the rows | `copies` |
 //! | `/readyz` fails on a node that cannot serve, and on no healthy node | `faults` |
+//! | a member that returns from a snapshot of its disk stops, and no other member does | `older_copy`, `copies` |
 //! | Raft's invariants | `watch` |
 //! | after the faults, all replicas agree and every acknowledged write is there | here |
 
@@ -19,6 +20,7 @@ mod client;
 mod copies;
 mod faults;
 mod features;
+mod older_copy;
 mod report;
 mod restore;
 
@@ -42,7 +44,7 @@ use crate::patient::Patient;
 use crate::reshape::{self, Reshaper};
 use crate::watch::Watch;
 
-/// The faults of one seed.
+/// The drawn faults of one seed.
 const EPISODES: usize = 3;
 /// No phase of a seed may take longer. Throttled snapshots need a minute for the data of one node.
 const PHASE_MS_MAX: u64 = 120_000;
@@ -61,6 +63,7 @@ struct Run {
     turn_micros: u64,
     shares_users: bool,
     uses_modules: bool,
+    ends_with_older_copy: bool,
     tasks: Vec<Task>,
     watch: Watch,
     copies: Copies,
@@ -83,6 +86,7 @@ pub fn run(seed: u64) -> Result<Report, String> {
         reshaper: Reshaper::without_outages(seed, rng.bool(), [1, 2, 8][rng.usize(..3)]),
         shares_users: seed % 3 == 2,
         uses_modules: seed.is_multiple_of(5),
+        ends_with_older_copy: seed % 4 == 1,
         rng,
         reshapes_until: Mono(u64::MAX),
         tasks: Vec::new(),
@@ -188,9 +192,14 @@ impl Run {
         }
         for _ in 0..EPISODES {
             let gap_ms = if self.rng.bool() { self.rng.u64(..100) } else { self.rng.u64(..2_000) };
-            let end = self.world.now().plus_millis(gap_ms);
-            self.run_until("a gap", |_, scene| scene.now() >= end)?;
-            self.episode()?;
+            self.run_for("a gap", gap_ms)?;
+            let episode =
+                Episode::draw(self.episodes.last().copied(), &self.world.scene().patient, &mut self.rng);
+            self.episode(episode)?;
+        }
+        if self.ends_with_older_copy {
+            let episode = Episode::older_copy(&self.world.scene().patient, &mut self.rng);
+            self.episode(episode)?;
         }
         self.world.scene().is_loaded = false;
         self.run_until("the recovery", |run, scene| {
@@ -203,15 +212,19 @@ impl Run {
         self.finish("the audit", features::audit(self.world.clone()))
     }
 
-    fn episode(&mut self) -> Result<(), String> {
-        let episode =
-            Episode::draw(self.episodes.last().copied(), &self.world.scene().patient, &mut self.rng);
+    fn episode(&mut self, episode: Episode) -> Result<(), String> {
         self.episodes.push(episode);
         episode.begin(&mut self.world.scene());
-        self.run_until("a fault", |_, scene| scene.now() >= episode.end && scene.oldest_wait >= episode.end)?;
-        episode.check_health(&self.world.scene())?;
+        if episode.fault == Fault::OlderCopy {
+            self.put_back_older_copy(episode)?;
+        } else {
+            self.run_until("a fault", |_, scene| {
+                scene.now() >= episode.end && scene.oldest_wait >= episode.end
+            })?;
+            episode.check_health(&self.world.scene())?;
+        }
         episode.finish(&mut self.world.scene());
-        if episode.fault == Fault::LostNode {
+        if episode.loses_node() {
             // A throttled repair would never end if it were abandoned again and again.
             self.reshapes_until = self.world.now().plus_millis(DISTURBED_REPAIR_MS);
             // A second loss before the replacement has its rows would be that of a majority.
@@ -229,6 +242,11 @@ impl Run {
     ) -> Result<(), String> {
         self.tasks.push(Box::pin(task));
         self.run_until(phase, |run, _| run.tasks.is_empty())
+    }
+
+    fn run_for(&mut self, phase: &str, millis: u64) -> Result<(), String> {
+        let end = self.world.now().plus_millis(millis);
+        self.run_until(phase, |_, scene| scene.now() >= end)
     }
 
     fn run_until(&mut self, phase: &str, is_over: impl Fn(&Self, &Scene) -> bool) -> Result<(), String> {

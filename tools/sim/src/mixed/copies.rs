@@ -8,7 +8,11 @@ use pinion_shard::{Configuration, FIRST_DATA_GROUP, GroupId, NodeId};
 use pinion_turn::sim::Cluster;
 
 #[derive(Default)]
-pub(super) struct Copies(BTreeMap<GroupId, Holders>);
+pub(super) struct Copies {
+    groups: BTreeMap<GroupId, Holders>,
+    /// The nodes that were put back from an older copy. They must stop, and count as lost.
+    ignored: Vec<NodeId>,
+}
 
 #[derive(Default)]
 struct Holders {
@@ -23,9 +27,13 @@ struct Holders {
 }
 
 impl Copies {
+    pub fn ignore(&mut self, node: NodeId) {
+        self.ignored.push(node);
+    }
+
     pub fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
         let mut changes = Vec::new();
-        for core in cluster.running_cores() {
+        for core in cluster.running_cores().filter(|core| !self.ignored.contains(&core.layout().node)) {
             let node = core.layout().node;
             if let Some(&group) = core.halted().first() {
                 return Err(format!(
@@ -38,7 +46,7 @@ impl Copies {
             }
             let data = core.ids().filter(|id| *id >= FIRST_DATA_GROUP);
             for group in data {
-                let holders = self.0.entry(group).or_default();
+                let holders = self.groups.entry(group).or_default();
                 let Some((machine, state)) = core.machine(group).map(|it| (it, it.state())) else {
                     holders.applied.remove(&node);
                     continue;
@@ -59,7 +67,9 @@ impl Copies {
                 );
             }
         }
-        changes.into_iter().try_for_each(|(group, next)| self.0.entry(group).or_default().change(group, next))
+        changes
+            .into_iter()
+            .try_for_each(|(group, next)| self.groups.entry(group).or_default().change(group, next))
     }
 }
 

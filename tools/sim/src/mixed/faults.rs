@@ -15,7 +15,7 @@ const NOTICE_MS: u64 = 5_000;
 /// Bytes reach another node within this time.
 const DELIVERY_MS: u64 = 5;
 /// Longer than any seed.
-const FOREVER_MS: u64 = 3_600_000;
+pub(super) const FOREVER_MS: u64 = 3_600_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -32,12 +32,15 @@ pub(super) enum Fault {
     LostNode,
     /// A node pauses again and again.
     StutteringNode,
-    /// All nodes crash, and restart at different times. Only this fault hits a majority.
+    /// All nodes crash, and restart at different times.
     PowerCut,
+    /// All nodes crash, and one returns from a [snapshot of its running disk](super::older_copy). It is
+    /// not drawn, but ends some seeds.
+    OlderCopy,
 }
 
 impl Fault {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::CutLink,
         Self::IsolatedNode,
         Self::FullDisk,
@@ -47,6 +50,7 @@ impl Fault {
         Self::LostNode,
         Self::StutteringNode,
         Self::PowerCut,
+        Self::OlderCopy,
     ];
 }
 
@@ -55,8 +59,8 @@ impl Fault {
 pub(super) struct Episode {
     pub fault: Fault,
     pub node: usize,
-    /// The other end of a cut link.
-    other: usize,
+    /// The other end of a cut link, or the node that lags like an older copy.
+    pub other: usize,
     pub start: Mono,
     /// The fault lasts at least until then.
     pub end: Mono,
@@ -69,7 +73,7 @@ impl Episode {
         let (count, start) = (patient.cluster.count(), patient.cluster.now());
         let node = patient.named(if rng.u8(..3) == 0 { KEEPER } else { rng.usize(..count) });
         let (fault, other) =
-            (Fault::ALL[rng.usize(..Fault::ALL.len())], (node + rng.usize(1..count)) % count);
+            (Fault::ALL[rng.usize(..Fault::OlderCopy as usize)], (node + rng.usize(1..count)) % count);
         // Pauses make the timers of a node that catches up coincide with its messages.
         let returned =
             previous.filter(|it| matches!(it.fault, Fault::DownNode | Fault::IsolatedNode) && rng.bool());
@@ -80,11 +84,16 @@ impl Episode {
         Self { fault, node, other, start, end: start.plus_millis(rng.u64(500..6_000)), next_pause }
     }
 
+    pub fn older_copy(patient: &Patient, rng: &mut fastrand::Rng) -> Self {
+        Self { fault: Fault::OlderCopy, next_pause: None, ..Self::draw(None, patient, rng) }
+    }
+
     pub fn begin(self, scene: &mut Scene) {
         let (Self { fault, node, other, .. }, count) = (self, scene.patient.cluster.count());
         let victims = match fault {
             Fault::PowerCut => (0..count).collect(),
             Fault::CutLink => vec![node, other],
+            Fault::OlderCopy => Vec::new(),
             _ => vec![node],
         };
         scene.begin_fault(fault, &victims);
@@ -113,7 +122,7 @@ impl Episode {
             Fault::FrozenDisk => self.disk(patient).halt_after(Some(0)),
             Fault::DownNode => _ = patient.suffer(crash(node, FOREVER_MS)),
             Fault::LostNode => patient.cluster.crash(node, pattern),
-            Fault::StutteringNode => {}
+            Fault::StutteringNode | Fault::OlderCopy => {}
             Fault::PowerCut => (0..count).for_each(|node| _ = patient.suffer(crash(node, rng.u64(1..3_000)))),
         }
     }
@@ -149,14 +158,19 @@ impl Episode {
     pub fn finish(self, scene: &mut Scene) {
         let patient = &mut scene.patient;
         patient.heal();
-        if self.fault == Fault::LostNode {
+        if self.loses_node() {
             return patient.cluster.replace(self.node);
         }
         self.disk(patient).set_faults(Faults::default());
         self.disk(patient).halt_after(None);
     }
 
-    fn disk(self, patient: &mut Patient) -> &mut SimDisk {
+    /// Whether its node is replaced when it ends.
+    pub fn loses_node(self) -> bool {
+        matches!(self.fault, Fault::LostNode | Fault::OlderCopy)
+    }
+
+    pub fn disk(self, patient: &mut Patient) -> &mut SimDisk {
         patient.cluster.node_mut(self.node).and_then(|node| node.disk_mut()).expect("the node runs")
     }
 }
