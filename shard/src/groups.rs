@@ -129,7 +129,7 @@ pub struct Groups {
     scheduling: scheduling::Scheduling,
     sampling: traffic::Sampling,
     late: Late,
-    writing_starts: starts::Writing,
+    starts_writer: starts::Writer,
     stopped: Option<Stopped>,
     /// In the order in which they halted.
     halted: Vec<GroupId>,

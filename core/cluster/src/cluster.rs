@@ -8,10 +8,12 @@
 //! | `peering` | one core's links and its view of the group leaders |
 //! | `membership` | adds and removes nodes |
 //! | `scope` | the groups that a keyspace command covers |
+//! | `maps` | which clients may have an outdated slot map |
 //! | `health` | which nodes and slots have failed, for cluster clients |
 //! | `topology` | the slot map that cluster clients receive |
 
 mod health;
+pub mod maps;
 mod membership;
 pub mod objects;
 pub mod owner;
@@ -22,6 +24,7 @@ mod scope;
 mod topology;
 
 use health::{Condition, Health, View};
+use maps::Maps;
 use peering::Peering;
 use peers::Neighbours;
 use pinion_shard::{CoreId, GroupId, NodeId, Slot};
@@ -48,6 +51,8 @@ pub struct Cluster {
     topology: Option<Topology>,
     /// The TLS port and the slot map for its clients, if there is a plain port too.
     topology_over_tls: Option<(u16, Topology)>,
+    /// How the slot map has changed.
+    pub maps: Box<Maps>,
 }
 
 impl Cluster {
@@ -72,23 +77,31 @@ impl Cluster {
             core,
             topology: None,
             topology_over_tls: None,
+            maps: Box::new(Maps::new(
+                neighbours.map(|it| it.leaders.client_hosts.clone()).unwrap_or_default(),
+            )),
         };
-        cluster.map_own_slots();
+        cluster.map_own_slots(Mono(0));
         cluster
     }
 
     /// Makes the slot maps of a node that leads all groups.
-    fn map_own_slots(&mut self) {
+    fn map_own_slots(&mut self, now: Mono) {
         let map = |advertising: &Advertising, port| {
             Topology::new(advertising, self.node, self.core, port, &self.routes)
         };
         let over_tls = self.advertising.as_ref().and_then(Advertising::over_tls);
         self.topology_over_tls = over_tls.map(|(advertising, port)| (port, map(&advertising, port)));
         self.topology = self.advertising.as_ref().map(|advertising| map(advertising, self.port));
+        self.note_map(now);
+    }
+
+    fn note_map(&mut self, now: Mono) {
+        self.topology.iter().for_each(|topology| self.maps.observe(topology, now));
     }
 
     /// Takes other routes, and returns the earlier ones. Call [`Cluster::refresh`] next.
-    pub fn reroute(&mut self, routes: Routes) -> Routes {
+    pub fn reroute(&mut self, routes: Routes, now: Mono) -> Routes {
         let earlier = std::mem::replace(&mut self.routes, routes);
         let earlier_places = self.routes.groups().iter().map(|route| earlier.find(route.group));
         if self.advertising.is_some() {
@@ -96,7 +109,7 @@ impl Cluster {
         }
         match &mut self.peering {
             Some(peering) => peering.invalidate(),
-            None if !self.routes.has_ranges_of(&earlier) => self.map_own_slots(),
+            None if !self.routes.has_ranges_of(&earlier) => self.map_own_slots(now),
             None => {}
         }
         earlier
@@ -195,6 +208,7 @@ impl Cluster {
             if let Some(port) = self.topology_over_tls.as_ref().map(|(port, _)| *port) {
                 self.topology_over_tls = self.nodes_told(true).map(|topology| (port, topology));
             }
+            self.note_map(now);
         }
         changed
     }

@@ -49,7 +49,7 @@ impl AddressBook {
         let read = text_file::read_settings(&path).ok().and_then(|text| serde_json::from_str(&text).ok());
         let stored = read.filter(|read: &Contents| read.cluster == cluster);
         let stored = stored.unwrap_or(Contents { cluster, members: BTreeMap::new() });
-        leaders.meet_endpoints(&stored.members.values().cloned().collect::<Vec<_>>());
+        leaders.remember(&stored.members);
         Self { path, stored, leaders, register, has_failed: false }
     }
 

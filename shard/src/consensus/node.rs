@@ -348,6 +348,11 @@ impl Node {
         self.confirmed_by(replica) >= Some(self.last_at_ticks[0])
     }
 
+    /// Whether no entry was added since the last tick.
+    pub(crate) fn has_paused(&self) -> bool {
+        self.last_index() <= self.last_at_ticks[1]
+    }
+
     /// Up to here entries are stable on this replica.
     #[must_use]
     pub fn stable(&self) -> LogIndex {

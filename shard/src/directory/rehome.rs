@@ -13,6 +13,7 @@ use pinion_wal::disk::{Cause, Disk, DiskError};
 use pinion_wal::{Damage, EntryRef, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 
 use crate::layout::{self, Layout, LayoutError};
+use crate::register::starts;
 use crate::{BoxFuture, CoreId, GroupId, planted};
 
 /// A directory whose files are being removed begins so.
@@ -116,6 +117,10 @@ pub fn rehome<'a>(
         wanted.home_on(cores);
         let mut logs = open_logs(disk, cores, options).await?;
         let moves = plan(&layout, &wanted, &logs)?;
+        // An interrupted move may have changed the logs since the last run.
+        let unchanged = logs.values().take(if layout.moving_to.is_none() { layout.cores.into() } else { 0 });
+        let blocks = Vec::from_iter(unchanged.map(|open| starts::blocks_found(&open.wal, &open.recovered)));
+        starts::end_last_run(disk, layout.cluster, &blocks).await?;
         // Nothing has changed up to here: what is refused can be opened as before. Of a directory that is being founded, or
         // whose move is under way, NODE says enough already.
         if layout.moving_to.is_none() {

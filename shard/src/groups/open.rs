@@ -42,6 +42,7 @@ use crate::group::{Group, Late, Led, Machine, ReplicaState, Rows, Standing};
 use crate::layout::Layout;
 use crate::membership::configuration::Configuration;
 use crate::register::Register;
+use crate::register::starts::blocks_found;
 use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, loss};
 
 /// So many trees are opened at a time: each waits for the disk again and again, and it serves them together.
@@ -91,6 +92,7 @@ impl Groups {
         let (mut wal, mut recovered) = Wal::open(&disk, log, options.wal.clone())
             .await
             .map_err(|error| OpenError::Log { log, error })?;
+        register.starts.note_opened(core, layout.cores, blocks_found(&wal, &recovered));
         options.wal = wal.options().clone();
         let mut ids = layout.groups_on(core);
         let unsettled: Vec<_> = layout.unsettled().map(|home| GroupId(home.group)).collect();
@@ -233,7 +235,7 @@ impl Groups {
             scheduling: Scheduling::new(now.mono),
             sampling,
             late,
-            writing_starts: None,
+            starts_writer: Default::default(),
             stopped: None,
             halted: Vec::new(),
             rewrite_pace: super::space::RewritePace::default(),

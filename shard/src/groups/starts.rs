@@ -1,14 +1,25 @@
-//! Keeps the [file of starts](crate::register::starts) up to date, on the catalog's core.
+//! Stores what reveals a member that has lost acknowledged entries: the [file of starts](crate::register::starts),
+//! and the commit index of each group. No request waits for either.
 
+use pinion_wal::Mono;
 use pinion_wal::disk::twin;
 use pinion_wal::task::{Class, Join};
 
 use super::Groups;
-use crate::CATALOG_GROUP;
 use crate::register::starts::FILE;
+use crate::{CATALOG_GROUP, CLOCK_GROUP};
 
-/// A write of the file. It returns whether it has failed.
-pub(super) type Writing = Option<Join<bool>>;
+/// The progress of peers is stored at most once in this many milliseconds.
+const PROGRESS_MS: u64 = 5_000;
+
+/// The writes of the file, on the catalog's core.
+#[derive(Default)]
+pub(super) struct Writer {
+    /// The write in flight. It returns whether it has failed.
+    task: Option<Join<bool>>,
+    /// From then on, the progress of peers is worth a write.
+    progress_due: Mono,
+}
 
 impl Groups {
     fn keeps_starts(&self) -> bool {
@@ -27,19 +38,47 @@ impl Groups {
         }
     }
 
-    /// Writes the file if it has changed. Once in a tick.
+    /// Publishes the progress of this core's log, and writes the file if it has changed. Once in a tick.
+    #[inline(never)]
     pub(super) fn store_starts(&mut self) {
-        if !self.keeps_starts() || self.writing_starts.as_ref().is_some_and(|task| !task.is_finished()) {
+        let (peers, now) = (&self.env.peers, self.env.now.mono);
+        let starts = &peers.register.starts;
+        starts.note_stable(self.env.core, self.env.wal.stable_blocks());
+        if !self.keeps_starts() || self.starts_writer.task.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
-        let (starts, disk) = (&self.env.peers.register.starts, self.env.disk.clone());
-        let has_failed = self.writing_starts.take().and_then(|task| task.take()) == Some(true);
-        self.writing_starts =
-            starts.take_change(&self.env.peers.members, has_failed && !starts.is_retired()).map(|bytes| {
-                self.env
-                    .spawner
-                    .spawn_join(Class::Raft, async move { twin::replace(&disk, FILE, &bytes).await.is_err() })
-            });
+        let Writer { task, progress_due } = &mut self.starts_writer;
+        let has_failed = task.take().and_then(|task| task.take());
+        if has_failed == Some(false) {
+            starts.note_stored();
+        }
+        if peers.has_company() {
+            starts.ensure_start(peers.life);
+        }
+        let retries = has_failed == Some(true) && !starts.is_retired();
+        if let Some(bytes) = starts.take_change(&peers.members, retries, now >= *progress_due) {
+            let disk = self.env.disk.clone();
+            let write = async move { twin::replace(&disk, FILE, &bytes).await.is_err() };
+            *task = Some(self.env.spawner.spawn_join(Class::Raft, write));
+            *progress_due = now.plus_millis(PROGRESS_MS);
+        }
+    }
+
+    /// Logs the commit index of the groups whose writes have paused. Once in a tick.
+    ///
+    /// Each entry carries the commit index, so only the last entries before a pause lack one. After a crash, the
+    /// replica would take them for uncommitted, and let a leader that has lost them replace them.
+    pub(super) fn store_commits(&mut self) {
+        if self.env.wal.writable().is_err() {
+            return;
+        }
+        for at in self.env.attention.awake.iter() {
+            let (group, is_asleep) = (&self.members[at].group, self.members[at].sleep.is_asleep());
+            // The timestamp group has no user data, and would keep the log of an idle node busy.
+            if group.id != CLOCK_GROUP && group.state.is_running() && (is_asleep || group.node.has_paused()) {
+                self.env.wal.append_commit(group.id, group.node.committed().min(group.node.stable()));
+            }
+        }
     }
 
     /// Why the process must exit, if its history contradicts that of its cluster.
@@ -49,6 +88,6 @@ impl Groups {
     pub fn retirement(&self) -> Option<String> {
         let starts = &self.env.peers.register.starts;
         let is_due = starts.is_retired() && self.keeps_starts();
-        is_due.then(|| starts.retirement()).flatten().filter(|_| self.writing_starts.is_none())
+        is_due.then(|| starts.retirement()).flatten().filter(|_| self.starts_writer.task.is_none())
     }
 }

@@ -22,10 +22,15 @@ impl Groups {
     pub(super) fn tick(&mut self, out: &mut dyn Replies) {
         let now = self.env.now.mono;
         let Some(due) = self.env.peers.next_tick.filter(|due| now >= *due && self.stopped.is_none()) else {
+            // A node that is alone has no ticks.
+            if self.env.peers.register.starts.is_retired() {
+                self.store_starts();
+            }
             return;
         };
         self.env.peers.next_tick = Some(now.plus_millis(TICK_MS));
         self.judge_fitness(due, out);
+        self.store_commits();
         self.env.attention.awake.retain(|at| !self.members[at].sleep.is_asleep());
         self.notice_damage();
         self.store_starts();

@@ -412,6 +412,12 @@ impl Wal {
         self.stable
     }
 
+    /// The durable blocks in the whole life of the log. No later open finds fewer, unless the disk has lost them.
+    #[must_use]
+    pub const fn stable_blocks(&self) -> u64 {
+        self.stable_block.0
+    }
+
     /// Whether everything appended is stable, and a stable marker and the head say so: from then on damage to any record is found.
     #[must_use]
     pub fn is_marked(&self) -> bool {

@@ -205,6 +205,14 @@ impl Wal {
         self.appended
     }
 
+    /// Appends the hard state of a group again if that raises its commit index. The entries up to `commit` must be in the log.
+    pub fn append_commit(&mut self, group: GroupId, commit: LogIndex) {
+        let known = self.groups.get(&group).map(|state| state.hard_state);
+        if let Some(known) = known.filter(|known| known.commit < commit) {
+            self.append_hard_state(group, HardState { commit, ..known });
+        }
+    }
+
     /// Tells that entries below `first` are not needed any more, and the term of the entry before it. When `first` lies
     /// beyond the last entry the log of the group goes on there. It never goes back: a lower one changes nothing.
     pub fn append_first(&mut self, group: GroupId, first: LogIndex, prev_term: Term) -> Position {

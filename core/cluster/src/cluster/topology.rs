@@ -253,7 +253,22 @@ impl Topology {
 
     /// Whether the node that answers is the primary of `slot`, or a read replica listed under that primary.
     pub(super) fn is_own(&self, slot: u16) -> bool {
-        range_of(&self.nodes[self.nodes[self.own].primary.unwrap_or(self.own)].ranges, slot).is_some()
+        self.owns_all((slot, slot))
+    }
+
+    /// The same for all slots from `first` to `last`.
+    pub(super) fn owns_all(&self, (first, last): (u16, u16)) -> bool {
+        range_of(self.own_ranges(), first).is_some_and(|range| last <= range.1)
+    }
+
+    /// The first and last slot of each range of such slots.
+    pub(super) fn own_ranges(&self) -> &[(u16, u16)] {
+        &self.nodes[self.nodes[self.own].primary.unwrap_or(self.own)].ranges
+    }
+
+    /// The ids of the nodes that have slots.
+    pub(super) fn primary_ids(&self) -> impl Iterator<Item = &str> {
+        self.nodes.iter().filter(|node| !node.ranges.is_empty()).map(|node| &node.id[..])
     }
 
     /// Whether a node has this id.

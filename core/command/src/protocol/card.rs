@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use super::endpoint::{Endpoint, HostName};
 
 /// The newest version of what nodes tell each other that this program speaks.
-pub const PROTOCOL: u32 = 7;
+pub const PROTOCOL: u32 = 8;
 /// The oldest.
 pub const PROTOCOL_MIN: u32 = 3;
 /// The first that has [`Read::Copies`](pinion_shard::Read::Copies).
@@ -26,6 +26,8 @@ const PROTOCOL_OF_PLACEMENT: u32 = 5;
 pub const PROTOCOL_OF_PARTS: u32 = 6;
 /// The first that has the packets of the pub/sub bus.
 pub const PROTOCOL_OF_BUS: u32 = 7;
+/// The first in which a node reports the progress of its logs.
+pub const PROTOCOL_OF_PROGRESS: u32 = 8;
 /// The most endpoints of other members that a node passes on in one message.
 pub const KNOWN_MAX: usize = 32;
 

@@ -20,6 +20,7 @@
 //! | 9 part | 0, or in the last part the kind of the whole, u8; the next bytes of a body. Whole packets may come between its parts |
 //! | 10 bus | a packet of the pub/sub bus; since protocol version 7 |
 //! | 11 endpoints | a JSON list; the answer to a ping with ids |
+//! | 12 progress | the number and the id of the sender's start, and the durable blocks of its core's log, u64 each; since protocol version 8 |
 
 use bytes::Bytes;
 use pinion_shard::limits::BATCH_BYTES_MAX;
@@ -49,9 +50,10 @@ pub enum Kind {
     Pong,
     Bus = 10,
     Endpoints,
+    Progress,
 }
 
-const KINDS: [Kind; 10] = [
+const KINDS: [Kind; 11] = [
     Kind::Hello,
     Kind::Welcome,
     Kind::Refusal,
@@ -62,6 +64,7 @@ const KINDS: [Kind; 10] = [
     Kind::Pong,
     Kind::Bus,
     Kind::Endpoints,
+    Kind::Progress,
 ];
 
 /// Bytes that are no packet: the connection is worth nothing any more.

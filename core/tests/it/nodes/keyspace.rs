@@ -51,6 +51,90 @@ fn in_cluster_mode_each_node_covers_only_its_own_slots() {
     assert_eq!(whole(&mut cluster, clients[0], "SELECT 1"), "-ERR SELECT is not allowed in cluster mode\r\n");
 }
 
+const KEYS: usize = 30;
+
+/// Three nodes in cluster mode with [`KEYS`] keys. Node 2 is down, and the others lead all groups.
+fn cluster_without_node_2(default: u64) -> Cluster {
+    let options =
+        NodeOptions { cluster: Some(Advertising::default()), ..NodeOptions::small(1, 6, seed(default)) };
+    let mut cluster = Cluster::start(vec![options; 3]);
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    cluster.crash(2, Pattern::Nothing);
+    cluster.run_until(4_000, |_| false);
+    let clients = [0, 1].map(|node| cluster.connect(node, 0));
+    for key in 0..KEYS {
+        let line = format!("SET key:{key} v");
+        assert!(clients.iter().any(|client| whole(&mut cluster, *client, &line) == "+OK\r\n"));
+    }
+    cluster
+}
+
+fn return_node_2(cluster: &mut Cluster) {
+    cluster.restart(2);
+    assert!(cluster.run_until(3 * MILLIS, |cluster| super::leadership::keys_led(cluster, 2).len() == 2));
+    cluster.run_until(1_000, |_| false);
+}
+
+fn connect_library(cluster: &mut Cluster, node: usize, library: &str) -> ClusterClient {
+    let client = cluster.connect(node, 0);
+    assert_eq!(whole(cluster, client, &format!("CLIENT SETINFO LIB-NAME {library}")), "+OK\r\n");
+    client
+}
+
+#[test]
+fn a_client_that_may_lack_a_primary_is_told_to_refresh_its_map() {
+    let mut cluster = cluster_without_node_2(63);
+    let lines = ["DBSIZE", "KEYS *", "SCAN 0", "FLUSHALL", "FLUSHDB"];
+    let readers = lines.map(|_| cluster.connect(0, 0));
+    readers.iter().for_each(|client| drop(whole(&mut cluster, *client, "CLUSTER SLOTS")));
+    let (pooled, plain) = (connect_library(&mut cluster, 1, "pool"), cluster.connect(1, 0));
+    let short = connect_library(&mut cluster, 0, "reconnects");
+    whole(&mut cluster, short, "CLUSTER SHARDS");
+    cluster.vanish(short);
+    return_node_2(&mut cluster);
+
+    let is_refused =
+        |cluster: &mut Cluster, client, line: &str| whole(cluster, client, line).starts_with("-CLUSTERDOWN");
+    for (client, line) in readers.into_iter().zip(lines) {
+        assert!(is_refused(&mut cluster, client, line), "{line}");
+    }
+    assert!(is_refused(&mut cluster, pooled, "DBSIZE"), "its map is from another node");
+    assert!(!is_refused(&mut cluster, plain, "DBSIZE"), "it is no cluster client");
+    let retries = [readers[0], pooled, cluster.connect(2, 0)];
+    let sizes =
+        retries.map(|client| whole(&mut cluster, client, "DBSIZE")[1..].trim().parse::<usize>().unwrap());
+    assert_eq!(sizes.iter().sum::<usize>(), KEYS, "the refused flushes had no effect");
+
+    // This library uses a new connection for each request. A refresh admits one retry, and no other client.
+    let mut ask = |line: &str| {
+        let client = connect_library(&mut cluster, 0, "reconnects");
+        is_refused(&mut cluster, client, line)
+    };
+    let asked = ["CLUSTER SLOTS", "DBSIZE", "CLUSTER SLOTS", "DBSIZE", "DBSIZE"];
+    assert_eq!(asked.map(&mut ask), [false, true, false, false, true]);
+}
+
+#[test]
+fn a_scan_covers_the_groups_that_its_node_loses_meanwhile() {
+    let mut cluster = cluster_without_node_2(64);
+    let mut keys = std::collections::BTreeSet::new();
+    let mut page = |cluster: &mut Cluster, client, cursor: &str| {
+        let reply = whole(cluster, client, &format!("SCAN {cursor} COUNT 1"));
+        keys.extend(reply.lines().filter(|line| line.starts_with("key:")).map(str::to_owned));
+        reply.lines().nth(2).expect("a page has a cursor").to_owned()
+    };
+    let clients = [0, 1].map(|node| cluster.connect(node, 0));
+    let cursors = clients.map(|client| page(&mut cluster, client, "0"));
+    return_node_2(&mut cluster);
+    // The scan of node 1 goes on in another connection, as with a pool.
+    for (client, mut cursor) in [clients[0], cluster.connect(1, 0)].into_iter().zip(cursors) {
+        while cursor != "0" {
+            cursor = page(&mut cluster, client, &cursor);
+        }
+    }
+    assert_eq!(keys.len(), KEYS);
+}
+
 #[test]
 fn every_node_serves_and_counts_every_database() {
     let mut cluster = start(62, 2, 4);

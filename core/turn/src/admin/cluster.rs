@@ -70,7 +70,10 @@ impl<O: Owner> Context<'_, O> {
     }
 
     fn tell(&mut self, conn: ConnId, ask: ClusterAsk, request: &Request<'_>) {
-        let Some(connection) = self.connections.router.conns.get(conn) else { return };
+        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return };
+        if matches!(ask, ClusterAsk::Slots | ClusterAsk::Shards | ClusterAsk::Nodes) {
+            self.cluster.maps.note_read(connection.session.caller(), self.clock.now.mono);
+        }
         // Who came through a socket file is on this machine.
         let local = connection.session.local.ip().unwrap_or(Ipv4Addr::LOCALHOST.into());
         let protocol = connection.protocol();

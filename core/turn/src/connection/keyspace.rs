@@ -16,6 +16,10 @@ use super::gathering::{Paging, Random, ScanQuery, Shape, random_page};
 /// The rows that one page of DBSIZE or KEYS examines.
 pub const PAGE_ROWS: u32 = 4096;
 
+const OUTDATED_MAP: CommandError<'static> = CommandError::Text(
+    "CLUSTERDOWN The slot map has changed, so this command could miss keys. Refresh the map, and repeat the command on all primaries",
+);
+
 impl Sender<'_> {
     pub fn scope(&self, conn: ConnId) -> impl Iterator<Item = usize> + '_ {
         self.cluster.scope(self.connections.router.conns.get(conn).and_then(|conn| conn.session.local.port()))
@@ -28,6 +32,18 @@ impl Sender<'_> {
             self.connections.refuse(conn, &CommandError::Text("CLUSTERDOWN The cluster is down"));
         }
         is_cut_off
+    }
+
+    /// Answers CLUSTERDOWN if the client may not know all primaries. Returns whether it did.
+    pub fn refuse_outdated_map(&mut self, conn: ConnId, begins_scan: bool) -> bool {
+        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return false };
+        let (port, now) = (connection.session.local.port(), self.connections.now.mono);
+        let is_admitted = self.cluster.is_cut_off()
+            || self.cluster.admits_map(port, connection.session.caller(), begins_scan, now);
+        if !is_admitted {
+            self.connections.refuse(conn, &OUTDATED_MAP);
+        }
+        !is_admitted
     }
 
     /// Begins a reply that is made of pages. `start` is where it begins, unless it has a part for each group.
@@ -65,16 +81,20 @@ impl Sender<'_> {
         self.connections.router.restart_pages(gathering, flight, pages);
     }
 
-    /// The first position in the scope from `position` on. `None` if there is none.
-    fn next_in_scope(&self, conn: ConnId, position: u64) -> Option<u64> {
+    /// The first position from `position` on that the connection's SCAN covers. `None` if there is none.
+    fn next_in_scope(&mut self, conn: ConnId, position: u64) -> Option<u64> {
         let routes = &self.cluster.routes;
         let slot = Some(ScanPosition(position).slot()).filter(|slot| slot.0 < SLOT_COUNT)?;
-        let place = self.scope(conn).find(|&place| routes.slots_of(place).end > slot.0)?;
+        let session = &mut self.connections.router.conns.get_mut(conn)?.session;
+        let port = session.local.port();
+        let began = self.cluster.scan_began(port, &session.caller(), self.connections.now.mono);
+        let place =
+            self.cluster.scope_since(port, began).find(|&place| routes.slots_of(place).end > slot.0)?;
         Some(position.max(u64::from(routes.slots_of(place).start) << 48))
     }
 
     /// Where a scan goes on after the group at `position`. 0 if it ends there.
-    fn next_range(&self, conn: ConnId, position: u64) -> u64 {
+    fn next_range(&mut self, conn: ConnId, position: u64) -> u64 {
         let end = self.cluster.routes.cursor_after(ScanPosition(position).slot());
         Some(end).filter(|&end| end != 0).and_then(|end| self.next_in_scope(conn, end)).unwrap_or(0)
     }
@@ -82,7 +102,7 @@ impl Sender<'_> {
     /// Reads one page of SCAN. It begins in the group that the cursor points into, and goes on with
     /// the next ones until it has enough keys.
     pub fn scan(&mut self, conn: ConnId, command: CommandId, cursor: u64, query: ScanQuery) {
-        if self.refuse_if_cut_off(conn) {
+        if self.refuse_if_cut_off(conn) || cursor == 0 && self.refuse_outdated_map(conn, true) {
             return;
         }
         // A scan finishes the group that it is in, even if another node leads that group by now.
@@ -106,7 +126,7 @@ impl Sender<'_> {
 
     /// DBSIZE, or KEYS with a pattern and a type. Asks every group for its first page.
     pub fn pages(&mut self, conn: ConnId, command: CommandId, keys: Option<(&[u8], TypeFilter)>) {
-        if self.refuse_if_cut_off(conn) {
+        if self.refuse_if_cut_off(conn) || self.refuse_outdated_map(conn, false) {
             return;
         }
         let places: Vec<usize> = self.scope(conn).collect();

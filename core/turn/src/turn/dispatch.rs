@@ -445,6 +445,7 @@ impl<O: Owner> Core<O> {
                 let Self { connections, exchange, cluster, random, .. } = self;
                 Sender { connections, exchange, cluster }.random_key(conn, command, random);
             }
+            Action::FlushAll | Action::FlushDb if self.sender().refuse_outdated_map(conn, false) => {}
             Action::FlushAll => return self.flush(conn, command, true),
             Action::FlushDb => return self.flush(conn, command, false),
             Action::BetweenDatabases(between) => {

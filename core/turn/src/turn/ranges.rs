@@ -26,7 +26,7 @@ impl<O: Owner> Core<O> {
 
     #[cold]
     fn reroute(&mut self, routes: Routes) {
-        let earlier = self.cluster.reroute(routes);
+        let earlier = self.cluster.reroute(routes, self.clock.now.mono);
         self.follow_leaders();
         if !self.cluster.routes.has_ranges_of(&earlier) {
             self.coordinator.follow_ranges(Owners::of(&self.cluster.routes));

@@ -1,7 +1,8 @@
 //! What a message must satisfy before `raft` may see it: each check stands for a panic inside that crate.
 
+use pinion_wal::LogIndex;
 use raft::RawNode;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::tail::is_refusal;
 use crate::consensus::storage::EntryCache;
@@ -147,5 +148,13 @@ fn check_append(raw: &RawNode<EntryCache>, message: &Message) -> Result<(), Misu
         .map(|entry| (entry.index, entry.term))
         .chain([(message.index, message.log_term)]);
     let is_ignored = message.index < log.committed && crate::planted::is("committed-entries-unchecked");
-    if points.any(differs) && !is_ignored { Err(Misuse::Committed) } else { Ok(()) }
+    // A member that has forgotten its vote lets two leaders share a term, so equal terms prove nothing.
+    let has_other_data = |sent: &Entry| {
+        raw.store()
+            .entry(LogIndex(sent.index))
+            .is_some_and(|own| own.term == sent.term && own.data != sent.data)
+    };
+    let mut committed = message.entries.iter().take_while(|entry| entry.index <= log.committed);
+    let contradicts = points.any(differs) || committed.any(has_other_data);
+    if contradicts && !is_ignored { Err(Misuse::Committed) } else { Ok(()) }
 }

@@ -446,6 +446,14 @@ fn an_append_that_contradicts_any_committed_entry_is_refused() {
 }
 
 #[test]
+fn an_append_with_other_data_in_a_committed_term_is_refused() {
+    let entries = vec![Entry { index: 1, term: 3, data: "other".into(), ..Entry::default() }].into();
+    let append =
+        Message { msg_type: MessageType::MsgAppend, from: 2, to: 1, term: 4, entries, ..Message::default() };
+    assert_eq!(voter_with(1, &[3, 3]).step(append), Err(Misuse::Committed));
+}
+
+#[test]
 fn a_tail_brings_no_change_behind_an_open_one() {
     for own in [&[3][..], &[3, -3]] {
         let healthy = campaign_beside_one_without_rows(own, &[3, -3, 3, -4, 4], 3);

@@ -20,6 +20,7 @@ use crate::apply::State;
 use crate::directory::replay::fresh;
 use crate::layout::{self, Founding, Layout, Wanted};
 use crate::membership::members::{Level, Members};
+use crate::register::starts::mark_restored;
 use crate::snapshot::{Change, Cut, locate};
 use crate::{CLOCK_GROUP, Configuration, CoreId, GroupId, LogIndex, Term, Timestamp};
 
@@ -160,6 +161,7 @@ impl<'a> Restore<'a> {
                 wal.settle_and_mark().await.map_err(|error| RecoveryError::Log(log, error.into()))?;
             }
             wal.close().await?;
+            mark_restored(&disk, self.layout.cluster).await?;
             layout::store(&disk, &self.layout).await.map_err(RecoveryError::from)
         })
     }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use pinion_command::protocol::card::Card;
 use pinion_command::protocol::endpoint::Endpoint;
@@ -14,6 +14,7 @@ use pinion_shard::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, Led, NodeId, Term};
 use pinion_wal::collect::CollectTree as _;
 
 use super::PLACES_MAX;
+use crate::cluster::maps::Hosts;
 use crate::cluster::route::Routes;
 
 /// A [`Led`] in half its size. Every node keeps one for each group of the cluster.
@@ -78,6 +79,8 @@ pub struct Leaders {
     met: Mutex<Vec<Endpoint>>,
     /// The members that the first core has reached, by id.
     reached: Mutex<BTreeMap<u64, Endpoint>>,
+    /// The member at each endpoint before this node started.
+    remembered: OnceLock<BTreeMap<Endpoint, u64>>,
     /// How many members the cluster has had at most.
     size: AtomicUsize,
     /// Raised after every change.
@@ -87,6 +90,8 @@ pub struct Leaders {
     /// Whether a Sentinel client has asked this node.
     #[doc(hidden)]
     pub has_sentinel_clients: AtomicBool,
+    /// Which hosts have read the slot map.
+    pub(in crate::cluster) client_hosts: Arc<Hosts>,
 }
 
 /// The position of a data group among those that the cluster was founded with.
@@ -106,10 +111,12 @@ impl Leaders {
             clock: Mutex::default(),
             met: Mutex::default(),
             reached: Mutex::default(),
+            remembered: OnceLock::new(),
             size: AtomicUsize::new(MEMBERS_MAX),
             version: AtomicU64::new(0),
             ceiling_time_ms: AtomicU64::new(0),
             has_sentinel_clients: AtomicBool::new(false),
+            client_hosts: Arc::default(),
         }
     }
 
@@ -153,6 +160,16 @@ impl Leaders {
         met.drain(..surplus);
         // Also if none is new: a core may have given up on one of them.
         self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Notes where the members were before this node started, and makes the cores dial them. Call it once.
+    pub fn remember(&self, members: &BTreeMap<u64, Endpoint>) {
+        self.remembered.get_or_init(|| members.iter().map(|(node, at)| (at.clone(), *node)).collect_tree());
+        self.meet_endpoints(&Vec::from_iter(members.values().cloned()));
+    }
+
+    pub(crate) fn remembered(&self) -> Option<&BTreeMap<Endpoint, u64>> {
+        self.remembered.get()
     }
 
     /// Makes room for the endpoints of a cluster with so many members.

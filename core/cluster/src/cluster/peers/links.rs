@@ -14,7 +14,9 @@
 //! | no heartbeat waits for a snapshot or a long entry | these leave in pieces (`stream`) |
 
 mod bus;
+mod claims;
 mod discovery;
+mod greeting;
 mod levels;
 mod starts;
 mod stream;
@@ -117,6 +119,10 @@ struct Peer {
     told: String,
     /// How it is known.
     known: Known,
+    /// The member that was at this address before this node started.
+    remembered: Option<u64>,
+    /// The progress of this core's log that was last sent on the link.
+    reported_blocks: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,8 +136,9 @@ enum Known {
 }
 
 impl Peer {
-    const fn new(address: Endpoint, known: Known) -> Self {
-        Self { address, card: None, state: State::Down(Mono(0)), missed: false, told: String::new(), known }
+    fn new(address: Endpoint, known: Known) -> Self {
+        let (state, told) = (State::Down(Mono(0)), String::new());
+        Self { address, card: None, state, missed: false, told, known, remembered: None, reported_blocks: 0 }
     }
 
     /// Where the core that has the groups of `core` listens, or the first one.
@@ -193,6 +200,7 @@ pub struct Links {
     last_number: u16,
     lookup: Lookup,
     starts: starts::Starts,
+    claims: claims::Claims,
     next_look: Mono,
     /// Bytes that all nodes together have not taken, at most: beyond its part of them, frames for one are dropped and requests refused.
     unsent_bytes_max: usize,
@@ -217,6 +225,7 @@ impl Links {
             last_number: 0,
             lookup: Lookup::default(),
             starts: starts::Starts::default(),
+            claims: claims::Claims::default(),
             next_look: Mono(0),
             unsent_bytes_max,
             ahead_bytes_max: AHEAD_BYTES_MAX,
@@ -377,6 +386,9 @@ impl Links {
                 && now >= since.plus_millis(STRANGE_MS_MAX)
             {
                 peer.known = Known::Gone;
+            }
+            if matches!(peer.state, State::Up(_, ping_at) if now >= ping_at) {
+                self.starts.report_progress(self.own.core, peer);
             }
             let is_late = match &mut peer.state {
                 State::Down(due) if now >= *due && peer.known != Known::Gone && self.starts.may_connect() => {
@@ -540,8 +552,7 @@ impl Links {
             return outbox.close(conn);
         }
         let mut stream = Stream::new(conn, now);
-        let hello =
-            starts::with_start(self.card(Some(self.peers[place].address.clone())), self.starts.current());
+        let hello = self.hello(place);
         packet::put(&mut stream.out, Kind::Hello, |out| out.extend(hello));
         self.peers[place].state = State::Greeting(stream);
     }
@@ -628,7 +639,7 @@ impl Links {
                     stream.ahead_bytes_max = ahead_bytes_max;
                 }
                 peer.state = State::Up(stream, now.plus_millis(PING_MS));
-                peer.missed = false;
+                (peer.missed, peer.reported_blocks) = (false, 0);
                 self.lookup.note(&card);
                 met(&card.known_endpoints(), news);
                 // A node that has changed its endpoint is no longer at the former one.
@@ -659,61 +670,11 @@ impl Links {
         outbox: &mut Outbox,
         news: &mut Vec<News>,
     ) -> Result<(), String> {
-        let welcome = if kind == Kind::Hello { self.card(None) } else { Vec::new() };
-        let own = &self.own;
         let guest = &mut self.guests[place];
         guest.start.take().into_iter().for_each(|start| self.starts.note(start));
         match (kind, guest.from) {
-            (Kind::Hello, None) => {
-                let card = Card::read(&body)?;
-                let misnamed = own
-                    .other_name(&card)
-                    .filter(|_| matches!(card.change, Some(Change::Join(_) | Change::JoinAsReader)));
-                if let Some(change) =
-                    card.change.filter(|_| misnamed.is_none() && own.protocol_with(&card).is_some())
-                {
-                    news.push(News::Change(guest.name, card.node, Level(card.level), change));
-                    return Ok(());
-                }
-                let objection = own.objection(&card);
-                // Who is being founded wants to know who we are, and nothing else; but it must understand all of that.
-                let is_judged = card.cluster.is_some() || own.protocol_with(&card).is_none();
-                let mut refusal = misnamed.or(objection.filter(|_| is_judged));
-                if card.dialed.as_ref().is_some_and(|dialed| *dialed != own.endpoint())
-                    && card.node == own.node
-                {
-                    refusal = Some("that address leads to this node itself".to_owned());
-                } else if refusal.is_none() && card.cluster.is_some() {
-                    // Also if it is refused below: this node then dials it, and so tells it the right endpoint.
-                    met(&[vec![card.endpoint()], card.known_endpoints()].concat(), news);
-                    refusal =
-                        card.dialed.as_ref().filter(|it| **it != own.endpoint()).map(|_| answers_there(own));
-                }
-                if let Some(objection) = refusal {
-                    packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(objection.as_bytes()));
-                    guest.stream.flush(outbox);
-                    return Err(objection);
-                }
-                // Nodes compare the factor of the first start. A tool, which has no id, needs the one in force.
-                let welcome = match self.changed_factor.filter(|_| card.node == 0) {
-                    None => welcome,
-                    replication_factor => Card { replication_factor, ..Card::read(&welcome)? }.to_bytes(),
-                };
-                let welcome = starts::with_start(welcome, self.starts.seen(card.node));
-                packet::put(&mut guest.stream.out, Kind::Welcome, |out| out.extend(welcome));
-                if card.cluster.is_none() {
-                    guest.stream.flush(outbox);
-                    return Err(String::new());
-                }
-                let from = (card.node, card.core);
-                (guest.from, guest.start) =
-                    (Some(from), starts::start_in(&body).map(|start| (card.node, start)));
-                guest.announce(self.announced);
-                // The other core has given up the connection that it had before.
-                for (at, other) in self.guests.iter_mut().enumerate() {
-                    other.stream.is_over |= at != place && other.from == Some(from);
-                }
-            }
+            (Kind::Hello, None) => return self.greet(place, &body, outbox, news),
+            (Kind::Progress, Some(from)) => return self.starts.note_progress(from, &body),
             (Kind::Frame, Some((node, _))) => match frame_of(NodeId(node), &body) {
                 Ok(frame) => news.push(News::Frame(frame, body)),
                 Err(why) => {

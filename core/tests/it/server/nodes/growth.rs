@@ -81,3 +81,43 @@ fn eight_nodes_do_not_create_a_cluster_together() {
     let (code, said) = outcome(pinion(&scratch).args(flags));
     assert!(code == Some(1) && said.contains("at most 7") && said.contains("--join"), "{said}");
 }
+
+/// M8: the first node of a cluster starts without its directory while the others are down, and creates a second
+/// cluster. It stops when they return.
+#[test]
+fn a_second_cluster_stops_when_the_members_of_the_first_return() {
+    let Some(cpus) = cpus(1) else { return };
+    let nodes = Nodes::new("second", 22);
+    let first = &nodes.addresses[0];
+    let flags = |node: usize| {
+        let (flag, own) = (if node == 0 { "--nodes" } else { "--join" }, &nodes.addresses[node]);
+        ["--cores", &cpus, "--memory", "128MiB", "--groups", "1", "--node", own, flag, first]
+    };
+    let start = |node: usize| Server::start(&nodes.scratches[node], &flags(node));
+    let mut servers = vec![start(0), start(1), start(2)];
+    set_all(&servers[0], "(nil)", "first");
+    let stored = |node: usize| std::fs::read_to_string(nodes.scratches[node].path().join("data/PEERS"));
+    eventually(|| (1..3).all(|node| stored(node).is_ok_and(|peers| peers.contains(first))));
+    servers.iter().for_each(follow);
+    servers.iter_mut().for_each(Server::kill);
+    let data = nodes.scratches[0].path().join("data");
+    std::fs::remove_dir_all(&data).expect("it was there");
+    servers[0] = start(0);
+    set_all(&servers[0], "(nil)", "second");
+
+    // One member is no majority of the others.
+    servers[1] = start(1);
+    servers[0].await_line("a member of another cluster");
+    set_all(&servers[0], "second", "kept");
+    servers[2] = start(2);
+    eventually(|| std::fs::read(data.join("STARTS")).is_ok());
+    assert_ne!(servers[0].wait().0, Some(0));
+    set_all(&servers[1], "first", "again");
+    let again = pinion(&nodes.scratches[0]).args(flags(0)).output().expect("the binary runs");
+    let said = String::from_utf8_lossy(&again.stderr);
+    assert!(!again.status.success() && said.contains("has created a second cluster"), "{said}");
+
+    // The remedy in that message.
+    std::fs::remove_file(data.join("STARTS")).expect("it was there");
+    set_all(&Server::start(&nodes.scratches[0], &flags(0)[..6]), "kept", "alone");
+}

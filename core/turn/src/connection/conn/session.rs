@@ -1,7 +1,9 @@
 //! Who the client of a connection is, and what it has done.
 
+use pinion_cluster::cluster::maps::{Caller, MapUse};
 use pinion_command::command::{Client, Label};
 use pinion_host::Address;
+use pinion_wal::Mono;
 
 /// The client of a connection.
 #[derive(Clone, Debug)]
@@ -18,13 +20,32 @@ pub struct Session {
     pub active_ms: u64,
     /// Its last command.
     pub last: Label,
+    map_use: MapUse,
 }
 
 impl Session {
     /// A client that has connected at `now_ms`.
     #[must_use]
     pub const fn new(client: Client, peer: Address, local: Address, now_ms: u64) -> Self {
-        Self { client, peer, local, since_ms: now_ms, active_ms: now_ms, last: Label::NONE }
+        Self {
+            client,
+            peer,
+            local,
+            since_ms: now_ms,
+            active_ms: now_ms,
+            last: Label::NONE,
+            map_use: MapUse::NONE,
+        }
+    }
+
+    /// The connection as a user of the slot map.
+    pub fn caller(&mut self) -> Caller<'_> {
+        Caller {
+            ip: self.peer.ip(),
+            library: &self.client.library,
+            connected: Mono(0).plus_millis(self.since_ms),
+            map_use: &mut self.map_use,
+        }
     }
 
     /// The user that it is logged in as.

@@ -4,7 +4,7 @@ mod testing;
 use pinion_command::protocol::card::{PROTOCOL, PROTOCOL_MIN};
 use pinion_command::protocol::packet::Packets;
 use pinion_host::host::outbox::Action;
-use testing::card;
+pub(super) use testing::card;
 
 use super::*;
 use crate::cluster::peers::guest;
