@@ -7,6 +7,7 @@
 //! | invariant | checked in |
 //! |---|---|
 //! | each reply agrees with the model of its feature, and no key expires early | `features` |
+//! | a pipeline takes effect in its order, and a fault leaves a prefix of it | `features` |
 //! | no node serves a user after the reply to a revocation | `features` |
 //! | a restored backup has whole transactions, and every write acknowledged before its cut | `features` |
 //! | under the fault of a minority, a client of a healthy node gets no error | `client` |
@@ -125,6 +126,8 @@ fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> Patient {
     options.replication_factor = Some(REPLICATION_FACTOR);
     options.request_timeout_ms = REQUEST_TIMEOUT_MS;
     options.shard.linger_ms = reshape::LINGER_MS;
+    // Clients that stop reading can fill this.
+    options.reply_bytes = (seed % 2 == 1).then_some(1 << 20);
     // Tables without space stop a core only once its memtables are full.
     options.rows.memtable_bytes_max = 1 << 20;
     (options.rows.memtable_bytes_seal, options.rows.table_bytes) = (32 << 10, 32 << 10);

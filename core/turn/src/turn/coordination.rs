@@ -378,6 +378,8 @@ impl<O: Owner> Core<O> {
         }
         self.serve_scripts();
         let (statistics, counters) = (link.take_statistics(), &mut self.connections.router.counters);
+        counters.keyspace_misses += statistics.lookups[0];
+        counters.keyspace_hits += statistics.lookups[1];
         counters.transaction_conflicts += statistics.conflicts;
         counters.transaction_recoveries += statistics.recoveries;
         self.observer.note_transactions(

@@ -352,6 +352,8 @@ impl Session {
                 Ballot { link, id, started, time_ms, locked: &locked, shares, is_appended }
                     .commit(until)
                     .await?;
+                let [misses, hits] = self.tx.lookup_counts();
+                link.count(|it| it.lookups = [it.lookups[0] + misses, it.lookups[1] + hits]);
                 // The records end the locks in all other groups.
                 for group in link.end(&id).into_iter().filter(|&group| !locked.has_keys_in(group)) {
                     drop(link.ask(group, &Release { id: &id, time_ms: 0, hits: 0, misses: 0 }));

@@ -63,6 +63,8 @@ pub struct Statistics {
     pub conflicts: u64,
     /// Transactions of other coordinators, or abandoned ones, that it has resolved in a group.
     pub recoveries: u64,
+    /// The keys that the reads of committed sessions have missed and found. No group counts those.
+    pub lookups: [u64; 2],
     /// How long each session waited for its declared locks, in nanoseconds.
     pub lock_nanos: Vec<u64>,
     /// How long each round of prepares took.
