@@ -9,6 +9,7 @@
 //! | a job runs again only if its last run certainly had no effect | exactly once (T10) |
 //! | a job that keeps meeting new keys ends up locking whole groups | every job finishes |
 //! | jobs that a failed group or an old lock has stopped wait in a lane of their own | the others go on |
+//! | a job on whole groups waits for old locks without a lock and outside its lane | the others go on |
 
 mod batch;
 mod flush;
@@ -31,7 +32,9 @@ use pinion_host::observe::metrics::Counters;
 use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::part::Part;
-use pinion_shard::transaction::{Abort, Footprint, Link, Peekable, Ranges, Recovery, Session, postpone};
+use pinion_shard::transaction::{
+    Abort, Footprint, Link, Peekable, ROUNDS_ASIDE_MAX, Ranges, Recovery, Session, postpone,
+};
 use pinion_shard::{CoreId, GroupId, Keyspace, ReplyError, ReplyTo};
 use pinion_wal::{Mono, planted};
 use pipelines::Pipelines;
@@ -161,6 +164,8 @@ enum Lane {
     Alone,
     /// Jobs that need much memory. They run one at a time too, unless they write in steps.
     Large,
+    /// Jobs on whole groups that wait for old locks to end. They return to their own lanes afterwards.
+    Aside,
     /// Jobs whose last attempt has failed in this group. Reads stay apart from writes, which more locks hold back.
     Retries {
         group: GroupId,
@@ -219,6 +224,10 @@ struct Queued {
     until: Option<Mono>,
     conflicts: u32,
     yields: u32,
+    /// Whether its next batch is one of [`Lane::Aside`].
+    waits_aside: bool,
+    /// How many such batches have ended since its last failure.
+    rounds_aside: u8,
     lease_ms: u64,
 }
 
@@ -319,6 +328,8 @@ impl Coordinator {
             until: None,
             conflicts: 0,
             yields: 0,
+            waits_aside: false,
+            rounds_aside: 0,
             lease_ms: LOCK_LEASE_MS,
         };
         self.queue.push_back(queued);
@@ -371,7 +382,7 @@ impl Coordinator {
         let mut joined: FxHashMap<Client, Option<Lane>> = FxHashMap::default();
         self.pipelines.held.clear();
         for queued in &mut self.queue {
-            let lane = queued.lane;
+            let lane = if queued.waits_aside { Lane::Aside } else { queued.lane };
             let last = joined.entry(queued.conn).or_insert_with(|| {
                 let is_held =
                     queued.position == Position::Later && !queued.is_running && has_much_unread(queued.conn);
@@ -401,13 +412,17 @@ impl Coordinator {
             }
             let until = *queued.until.get_or_insert(now.plus_millis(rules.timeout_ms));
             batches[known].1.add(queued.number, queued.conn, &queued.job, queued.lease_ms, until);
+            batches[known].1.preempts |= queued.rounds_aside >= ROUNDS_ASIDE_MAX;
             (queued.is_running, *last) = (true, Some(lane));
         }
         if !self.pipelines.held.is_empty() {
             self.hold_jobs(now);
         }
         for (lane, mut batch) in batches {
-            if matches!(lane, Lane::Reads | Lane::Writes) {
+            let waits_aside = batch.declared.waits_aside(&self.link);
+            if waits_aside && batch.preempts {
+                batch.declared.let_preempt();
+            } else if waits_aside || matches!(lane, Lane::Reads | Lane::Writes) {
                 batch.declared.let_yield();
             }
             let is_appended = batch.is_appended.clone();
@@ -420,10 +435,10 @@ impl Coordinator {
             });
             let (link, ended, suspects) = (self.link.clone(), self.ended.clone(), self.suspects.clone());
             self.link.spawn(async move {
-                let (verdicts, lookups) = if lane == Lane::Peeks {
-                    batch.peek(&link).await
-                } else {
-                    (batch.run(&link, &suspects).await, [0; 2])
+                let (verdicts, lookups) = match lane {
+                    Lane::Peeks => batch.peek(&link).await,
+                    Lane::Aside => (Box::pin(batch.wait_aside(&link)).await, [0; 2]),
+                    _ => (batch.run(&link, &suspects).await, [0; 2]),
                 };
                 ended.borrow_mut().push(Ended { is_appended, verdicts, lookups, link });
             });
@@ -507,7 +522,7 @@ fn opens_at(running: &[Running], lane: Lane) -> Option<Mono> {
         (_, None) => Some(Mono(0)),
         _ if lane.is_serial() || starts().count() >= LANE_BATCHES_MAX => None,
         // Reads do not conflict with each other.
-        (Lane::Peeks | Lane::Reads, _) => Some(Mono(0)),
+        (Lane::Peeks | Lane::Reads | Lane::Aside, _) => Some(Mono(0)),
         (_, Some(newest)) => Some(newest.plus_millis(OVERDUE_MILLIS)),
     }
 }
@@ -527,6 +542,9 @@ impl Queued {
     ) -> Option<Result<Vec<u8>, ReplyError>> {
         self.is_running = false;
         self.until = self.until.map(|until| postpone(until, begun, link.now()));
+        if std::mem::take(&mut self.waits_aside) && verdict.result.is_none() {
+            self.rounds_aside = self.rounds_aside.saturating_add(1);
+        }
         if self.lane == Lane::Peeks && verdict.result.is_none() {
             (self.lane, self.job.declared) = (Lane::Reads, verdict.touched);
             return None;
@@ -545,6 +563,9 @@ impl Queued {
             Abort::Flushes => {
                 declared.add_flush(link.groups().iter().copied());
                 self.lane = Lane::Alone;
+            }
+            Abort::Unavailable(_, ReplyError::LOCKED) if declared.waits_aside(link) => {
+                self.waits_aside = true
             }
             Abort::Unavailable(group, ReplyError::LOCKED) => {
                 self.yields += 1;
@@ -569,7 +590,7 @@ impl Queued {
                 if begun.plus_millis(self.lease_ms) < now {
                     self.lease_ms = (2 * self.lease_ms).min(LOCK_LEASE_MS_MAX);
                 }
-                self.not_before = now.plus_millis(TRANSACTION_PAUSE_MS);
+                (self.not_before, self.rounds_aside) = (now.plus_millis(TRANSACTION_PAUSE_MS), 0);
                 self.lane = self.lane.after_failure(group);
             }
         }

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms, postpone};
+use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms, await_locks, postpone};
 use pinion_wal::Mono;
 
 use super::{Client, Job, Program, Suspects};
@@ -22,6 +22,8 @@ pub(super) struct Batch {
     /// The number, the connection and the program of each.
     pub jobs: Vec<(u64, Client, Rc<dyn Program>)>,
     pub declared: Footprint,
+    /// Whether a job has waited aside so often that it may end old locks.
+    pub preempts: bool,
     terms: Terms,
     bytes: usize,
     until: Mono,
@@ -55,6 +57,7 @@ impl Batch {
         Self {
             jobs: Vec::new(),
             declared: Footprint::default(),
+            preempts: false,
             terms,
             bytes: 0,
             until: Mono(0),
@@ -79,13 +82,23 @@ impl Batch {
         (self.bytes, self.until) = (self.bytes + job.bytes, self.until.max(until));
     }
 
-    pub async fn run(self, link: &Link, suspects: &Suspects) -> Vec<Verdict> {
-        let unrun = |(number, ..): &(u64, _, _)| Verdict {
+    /// The verdicts of its jobs if none is run, possibly because of a `failure`.
+    fn unrun(&self, failure: Option<Abort>) -> Vec<Verdict> {
+        let verdict = |(number, ..): &(u64, _, _)| Verdict {
             number: *number,
-            result: None,
+            result: failure.map(Err),
             touched: Footprint::default(),
         };
-        let mut verdicts: Vec<Verdict> = self.jobs.iter().map(unrun).collect();
+        self.jobs.iter().map(verdict).collect()
+    }
+
+    /// Waits for the transactions that now hold its keys, and runs no job.
+    pub async fn wait_aside(self, link: &Link) -> Vec<Verdict> {
+        self.unrun(await_locks(link, &self.declared, self.is_shared()).await.err())
+    }
+
+    pub async fn run(self, link: &Link, suspects: &Suspects) -> Vec<Verdict> {
+        let mut verdicts = self.unrun(None);
         let begun = link.now();
         if let Err(abort) = self.attempt(link, suspects, &mut verdicts).await {
             suspects.note(abort, begun, link);

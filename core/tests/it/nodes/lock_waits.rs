@@ -1,9 +1,10 @@
 //! A request that waits for a lock does not delay the requests of other clients on other keys.
 
-use super::leadership::{keys_led, spread};
+use super::leadership::{keys_led, slow_disk, spread};
 use super::order::pipeline;
 use super::shipping::{send_on, single_node};
 use super::transactions::Scene;
+use super::*;
 
 const LOCKED_MILLIS: u64 = 700;
 
@@ -86,6 +87,69 @@ fn a_waiting_scan_holds_back_no_write() {
     assert_eq!(scene.ask(0, "INCR {@0}b, MSET {@0}c 1 {@2}c 2"), ":1 +OK");
     assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the scan");
     assert_eq!(scene.replies(scanner).unwrap(), scene.expand("+OK *1 {@0}own"));
+}
+
+/// Three nodes with slow disks. Keys 1 and 2 are hashes whose copy takes seconds.
+fn long_copies(default: u64, fields: usize) -> Scene {
+    let mut options = NodeOptions { request_timeout_ms: 5_000, ..NodeOptions::small(1, 3, seed(default)) };
+    (options.shard, options.rows) = Default::default();
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(MILLIS, |_| false);
+    let keys = [0, 1, 2].map(|node| keys_led(&mut cluster, node).remove(0));
+    let mut scene = Scene::of(cluster, keys);
+    let pairs = String::from_iter((0..fields).map(|number| format!(" {number} v")));
+    assert_eq!(scene.ask(0, &format!("HSET @1{pairs}, HSET @2{pairs}")), format!(":{fields} :{fields}"));
+    for node in 0..3 {
+        scene.cluster.node(node).unwrap().machines().for_each(|core| core.use_small_steps());
+        slow_disk(&mut scene.cluster, node, 30);
+    }
+    scene
+}
+
+#[test]
+fn a_request_for_whole_groups_waits_for_a_long_job_without_delaying_others() {
+    let mut scene = long_copies(444, 8_000);
+    let copier = scene.send(1, "COPY @2 {@2}copy");
+    scene.pass(500);
+    let waiting = [
+        ("SELECT 5, FLUSHDB", "+OK +OK"),
+        ("SWAPDB 6 7", "+OK"),
+        ("PINION SNAPSHOT CUT", "*3 :"),
+        ("SELECT 5, MULTI, DBSIZE, EXEC", "+OK +OK *1 :0"),
+        ("SELECT 5, EVAL return(redis.call('DBSIZE')) 0", "+OK :0"),
+    ]
+    .map(|(pipeline, expected)| (scene.send(0, pipeline), expected));
+    let end = scene.cluster.now().plus_millis(6_000);
+    while scene.cluster.now() < end {
+        let begun = scene.cluster.now();
+        assert_eq!(scene.ask(0, "SET {@2}a 1, MSET {@0}b 1 {@1}b 1, GET {@0}b"), "+OK +OK 1");
+        assert!(scene.ask(0, "PINION SNAPSHOT LIST").starts_with('*'));
+        assert!(scene.cluster.now() < begun.plus_millis(1_000), "other clients have waited");
+    }
+    assert_eq!(scene.cluster.take_received(copier), Some(Vec::new()), "the job was too short");
+    assert_eq!(scene.replies(copier).unwrap(), ":1");
+    for (client, expected) in waiting {
+        let reply = scene.replies(client).unwrap();
+        assert!(reply.starts_with(expected), "{reply}");
+    }
+}
+
+/// One of the two copies is always running.
+#[test]
+fn overlapping_long_jobs_do_not_starve_a_flush() {
+    let mut scene = long_copies(445, 1_000);
+    let copiers = [(1, "@1"), (2, "@2")].map(|(node, key)| {
+        scene.pass(500);
+        let copy = format!("COPY {key} {{{key}}}copy REPLACE");
+        scene.send(node, &vec![copy; 10].join(", "))
+    });
+    scene.pass(300);
+    assert_eq!(scene.ask(0, "SELECT 5, FLUSHDB"), "+OK +OK");
+    for copier in copiers {
+        let done = String::from_utf8(scene.cluster.take_received(copier).unwrap()).unwrap();
+        assert!(done.matches(":1").count() <= 5 && !done.contains('-'), "{done}");
+        assert!(!scene.replies(copier).unwrap().contains('-'));
+    }
 }
 
 #[test]
