@@ -220,7 +220,7 @@ struct Queued {
     /// Whether its reply was dropped for lack of memory.
     has_long_reply: bool,
     not_before: Mono,
-    /// When it gives up on a group that fails. It is set by the first attempt.
+    /// When it gives up on a group that fails. It is set by the first attempt that runs it.
     until: Option<Mono>,
     conflicts: u32,
     yields: u32,
@@ -541,7 +541,10 @@ impl Queued {
         contested: &BTreeSet<u64>,
     ) -> Option<Result<Vec<u8>, ReplyError>> {
         self.is_running = false;
-        self.until = self.until.map(|until| postpone(until, begun, link.now()));
+        // Its wait for other long jobs is no outage, so it must not use up the timeout.
+        let must_wait =
+            self.lane != Lane::Peeks && matches!(verdict.result, None | Some(Err(Abort::NeedsRoom)));
+        self.until = self.until.filter(|_| !must_wait).map(|until| postpone(until, begun, link.now()));
         if std::mem::take(&mut self.waits_aside) && verdict.result.is_none() {
             self.rounds_aside = self.rounds_aside.saturating_add(1);
         }

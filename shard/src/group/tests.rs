@@ -221,7 +221,7 @@ fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
         let (index, time_ms) = (LogIndex(4), 100);
         group.proposed.push_back(Proposed {
             index,
-            first_batch: None,
+            first_batch: is_batch.then_some(BatchNumber(0)),
             bytes: 0,
             time_ms,
             sent: None,

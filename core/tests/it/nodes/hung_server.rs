@@ -79,7 +79,8 @@ fn keys_expire_while_a_write_waits_for_the_disk() {
                 HSET hash f v g v, HPEXPIRE hash 500 FIELDS 1 f";
     assert_eq!(scene.ask(0, keys), "+OK +OK +OK +OK :2 *1 :1");
     set_frozen(&mut scene, true);
-    scene.send(0, "PERSIST rescued, APPEND plain w");
+    scene.send(0, "PERSIST rescued");
+    scene.send(0, "APPEND plain w");
     scene.pass(1_000);
     let reads = "GET soon, MGET soon late, GET plain, HGET hash f, KEYS so*";
     assert_eq!(scene.ask(0, reads), "$-1 *2 $-1 v v $-1 *0");

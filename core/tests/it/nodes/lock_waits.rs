@@ -101,14 +101,14 @@ fn long_copies(default: u64, fields: usize) -> Scene {
     assert_eq!(scene.ask(0, &format!("HSET @1{pairs}, HSET @2{pairs}")), format!(":{fields} :{fields}"));
     for node in 0..3 {
         scene.cluster.node(node).unwrap().machines().for_each(|core| core.use_small_steps());
-        slow_disk(&mut scene.cluster, node, 30);
+        slow_disk(&mut scene.cluster, node, 60);
     }
     scene
 }
 
 #[test]
 fn a_request_for_whole_groups_waits_for_a_long_job_without_delaying_others() {
-    let mut scene = long_copies(444, 8_000);
+    let mut scene = long_copies(444, 14_000);
     let copier = scene.send(1, "COPY @2 {@2}copy");
     scene.pass(500);
     let waiting = [
@@ -137,17 +137,19 @@ fn a_request_for_whole_groups_waits_for_a_long_job_without_delaying_others() {
 /// One of the two copies is always running.
 #[test]
 fn overlapping_long_jobs_do_not_starve_a_flush() {
-    let mut scene = long_copies(445, 1_000);
+    let mut scene = long_copies(445, 3_000);
     let copiers = [(1, "@1"), (2, "@2")].map(|(node, key)| {
         scene.pass(500);
         let copy = format!("COPY {key} {{{key}}}copy REPLACE");
-        scene.send(node, &vec![copy; 10].join(", "))
+        scene.send(node, &vec![copy; 6].join(", "))
     });
     scene.pass(300);
     assert_eq!(scene.ask(0, "SELECT 5, FLUSHDB"), "+OK +OK");
     for copier in copiers {
         let done = String::from_utf8(scene.cluster.take_received(copier).unwrap()).unwrap();
-        assert!(done.matches(":1").count() <= 5 && !done.contains('-'), "{done}");
+        assert!(done.matches(":1").count() <= 3 && !done.contains('-'), "{done}");
+    }
+    for copier in copiers {
         assert!(!scene.replies(copier).unwrap().contains('-'));
     }
 }
