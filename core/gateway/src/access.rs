@@ -27,12 +27,25 @@ pub struct Caller {
     /// Its name.
     pub name: String,
     judge: Rc<Judge>,
+    is_current: Option<Rc<dyn Fn() -> bool>>,
 }
 
 impl Caller {
     /// `judge` says whether the user has a right on a resource.
     pub fn new(name: String, judge: impl Fn(Right, &str) -> bool + 'static) -> Self {
-        Self { name, judge: Rc::new(judge) }
+        Self { name, judge: Rc::new(judge), is_current: None }
+    }
+
+    /// The same caller, whose credentials and rights are known to hold only while `is_current` says so.
+    #[must_use]
+    pub fn valid_while(self, is_current: impl Fn() -> bool + 'static) -> Self {
+        Self { is_current: Some(Rc::new(is_current)), ..self }
+    }
+
+    /// Whether its credentials and rights still hold. A request must ask after it has waited for data.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.is_current.as_ref().is_none_or(|is_current| is_current())
     }
 
     /// The default user of a server without passwords.

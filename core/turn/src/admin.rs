@@ -49,6 +49,7 @@ use pinion_command::mesh::chore::Chore;
 use pinion_command::mesh::publish::Seen;
 use pinion_host::config::Live;
 use pinion_host::observe::{Observer, TurnClock};
+use pinion_shard::CoreId;
 pub use report::counters;
 pub use watching::sample;
 
@@ -67,6 +68,8 @@ pub struct Admin {
     questions: Vec<(u16, u32, Subject, Vec<u8>)>,
     /// This turn's blocking jobs, each with the gathering that awaits it.
     chores: Vec<(u32, Chore)>,
+    /// The questions [`Subject::Look`] that are unanswered: the core, the gathering and the part.
+    looks: Vec<(CoreId, u32, u32)>,
     /// A reusable buffer for encoding a reply.
     reply: Vec<u8>,
     sentinel: sentinel::Watch,
@@ -109,7 +112,9 @@ impl<O: Owner> Context<'_, O> {
     /// Applies changed users to the connections. Runs at the start of a turn and after a change.
     pub fn refresh_users(&mut self) {
         if self.access.users.look() {
-            self.connections.follow_users(self.access);
+            for (conn, reason, object) in self.connections.follow_users(self.access) {
+                self.note_denial(conn, reason, &object, None);
+            }
         }
     }
 

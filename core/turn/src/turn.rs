@@ -468,12 +468,17 @@ impl<O: Owner> Core<O> {
     fn follow_shared_users(&mut self) {
         let is_behind = |accounts: &SharedAccounts| match accounts.version() {
             0 => accounts.is_expected(),
-            version => version > self.access.users.shared_version(),
+            version => version > self.access.users.shared_version() || accounts.has_new_files(),
         };
         if self.settings.core == CoreId(0) && self.owner.register().is_some_and(|it| is_behind(&it.accounts))
         {
             let ticket = self.random.u64(..);
             self.admin().install_shared_users(ticket);
+        }
+        let version = self.access.users.shared_version();
+        if self.admin.shared_users.enforced < version && !self.connections.has_revoked_waits() {
+            self.admin.shared_users.enforced = version;
+            self.owner.register().inspect(|it| it.accounts.note_enforced(self.settings.core, version));
         }
         if self.admin.shared_users.has_pending() {
             let ticket = self.random.u64(..);
@@ -495,6 +500,7 @@ impl<O: Owner> Core<O> {
         let mut admin = self.admin();
         admin.go_on_listing(outbox);
         admin.go_on_counting(outbox);
+        admin.confirm_looks(outbox);
         admin.finish_reports();
         self.bus().send_invalidations(outbox);
         let Self { connections, live, clock, observer: Observer { slow, spikes, .. }, .. } = self;
@@ -552,7 +558,7 @@ impl<O: Owner> Core<O> {
             self.bus.next_deadline(self.clock.now.mono),
             self.shutdown.deadline(),
             self.level_wait.next_deadline(self.clock.now.mono),
-            self.user_lease.next_deadline(self.clock.now.mono),
+            self.user_lease.next_deadline(self.clock.now.mono, &self.connections),
             self.admin.shared_users.next_deadline(self.clock.now.mono),
         ];
         for at in deadlines.into_iter().flatten() {

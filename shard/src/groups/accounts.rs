@@ -47,6 +47,8 @@ pub(super) struct Keeper {
     published_at: Mono,
     /// The version by which all threads of the node judge new requests.
     installed: u64,
+    /// The version that all cores have also applied to their blocked clients.
+    enforced: u64,
     /// The version that a restart would find.
     stored: u64,
     /// The next such version, and the log index that a flush must reach.
@@ -119,7 +121,7 @@ impl Groups {
         let register = &self.env.peers.register;
         let may_be_shared = self.keeper.published.is_some() || register.level() >= Level::ACCOUNTS;
         if !self.env.peers.has_company() {
-            register.accounts.settle(self.keeper.installed);
+            register.accounts.settle(self.keeper.enforced);
         } else if register.accounts.lease_end() == NEVER
             && register.accounts.is_lease_required()
             && may_be_shared
@@ -131,7 +133,7 @@ impl Groups {
     /// The node will not use an older version again.
     fn confirmed_accounts(&self) -> u64 {
         let is_bound = self.env.peers.register.accounts.lease_end() != NEVER;
-        if is_bound { self.keeper.stored.min(self.keeper.installed) } else { 0 }
+        if is_bound { self.keeper.stored.min(self.keeper.enforced) } else { 0 }
     }
 
     /// Runs at the end of each turn of core 0.
@@ -149,6 +151,9 @@ impl Groups {
     fn follow_accounts(&mut self) {
         self.publish_accounts();
         self.store_accounts();
+        if self.keeper.enforced < self.keeper.installed {
+            self.keeper.enforced = self.env.peers.register.accounts.enforced(self.env.layout.cores);
+        }
         let now = self.env.now.mono;
         if self.next_lease_request().is_some_and(|at| at <= now) {
             self.request_lease();
@@ -198,10 +203,11 @@ impl Groups {
     pub(super) fn next_look_at_accounts(&self) -> Option<Mono> {
         let version = self.keeper.published.as_ref()?.version;
         let (shared, now) = (&self.env.peers.register.accounts, self.env.now.mono);
-        let storing = (self.keeper.stored < version).then(|| now.plus_millis(POLL_MS));
+        let is_confirming = self.keeper.stored < version || self.keeper.enforced < self.keeper.installed;
+        let confirming = is_confirming.then(|| now.plus_millis(POLL_MS));
         let is_importing = shared.has_import() && now < shared.lease_end();
         let import = is_importing.then(|| self.keeper.next_edit.max(now.plus_millis(POLL_MS)));
-        [self.next_lease_request(), storing, import].into_iter().flatten().min()
+        [self.next_lease_request(), confirming, import].into_iter().flatten().min()
     }
 
     fn request_lease(&mut self) {

@@ -2,11 +2,13 @@
 //!
 //! Core 0 writes the accounts and the lease. Read the lease first: it covers what was written before it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pinion_wal::Mono;
 
+use crate::CoreId;
 use crate::catalog::accounts::{Accounts, Compare, Files};
 
 /// How the files of a node change the accounts.
@@ -25,6 +27,8 @@ struct Contents {
     /// The files as of the start or the last completed import. A difference from them is an edit.
     imported: Option<Arc<Files>>,
     import: Option<Import>,
+    /// By core: the version below which none of its requests runs.
+    enforced: BTreeMap<CoreId, u64>,
 }
 
 /// The accounts that a node has applied, its lease on them, and its own files.
@@ -33,6 +37,7 @@ pub struct SharedAccounts {
     contents: Mutex<Contents>,
     version: AtomicU64,
     has_import: AtomicBool,
+    has_new_files: AtomicBool,
     is_expected: AtomicBool,
     is_lease_required: AtomicBool,
     lease_end: AtomicU64,
@@ -47,6 +52,7 @@ impl Default for SharedAccounts {
             contents: Mutex::default(),
             version: AtomicU64::new(0),
             has_import: AtomicBool::new(false),
+            has_new_files: AtomicBool::new(false),
             is_expected: AtomicBool::new(false),
             is_lease_required: AtomicBool::new(false),
             lease_end: AtomicU64::new(u64::MAX),
@@ -131,6 +137,17 @@ impl SharedAccounts {
         Some(Mono(self.awaited_at.load(Ordering::Acquire))).filter(|at| at.0 > 0)
     }
 
+    /// Notes that a core judges requests by this version, and has ended the waits that the version forbids.
+    pub fn note_enforced(&self, core: CoreId, version: u64) {
+        self.lock().enforced.insert(core, version);
+    }
+
+    /// The lowest such version among the node's cores.
+    pub(crate) fn enforced(&self, cores: u16) -> u64 {
+        let contents = self.lock();
+        (0..cores).map(|core| contents.enforced.get(&CoreId(core)).copied().unwrap_or(0)).min().unwrap_or(0)
+    }
+
     /// The files as the node last read them.
     pub fn files(&self) -> Arc<Files> {
         self.lock().files.clone()
@@ -146,6 +163,20 @@ impl SharedAccounts {
         let import = contents.import.filter(|waiting| matches!(waiting, Import::Replace)).or(import);
         (contents.files, contents.import) = (files, import);
         self.has_import.store(import.is_some(), Ordering::Release);
+        self.has_new_files.store(true, Ordering::Release);
+    }
+
+    /// Whether the files were read since [`SharedAccounts::take_files`].
+    #[inline]
+    pub fn has_new_files(&self) -> bool {
+        self.has_new_files.load(Ordering::Acquire)
+    }
+
+    /// The files, for core 0 to install the users with.
+    pub fn take_files(&self) -> Arc<Files> {
+        let contents = self.lock();
+        self.has_new_files.store(false, Ordering::Release);
+        contents.files.clone()
     }
 
     /// Whether the files wait for their import.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use pinion_gateway::access::AccessKeys;
-use pinion_shard::accounts::{Accounts, Changes, Effect, Files, KEY, Scope, Secret, USER};
+use pinion_shard::accounts::{Accounts, Changes, DEFAULT_USER, Effect, Files, KEY, Scope, Secret, USER};
 
 use super::hash::Hash;
 use super::user::User;
@@ -36,16 +36,21 @@ pub fn entry_value(user: &User) -> Secret {
 ///
 /// A user keeps its connections unless it was deleted in between. If the node has had no lease, a login may have
 /// used a revoked password. A user whose credentials have changed then loses its connections too.
+///
+/// If the cluster's default user needs no password, it gets the login that the node's `files` demand.
 #[must_use]
-pub fn install(users: &Users, accounts: &Accounts, has_lease: bool) -> Users {
+pub fn install(users: &Users, accounts: &Accounts, files: &Files, has_lease: bool) -> Users {
     let known = users.shared_version();
     let entries = accounts.with_prefix(USER).filter_map(|(name, entry)| {
         let name = bytes_of(name);
         let old = users.get(&name);
-        if let Some(old) = old.filter(|_| entry.changed <= known) {
+        if let Some(old) = old.filter(|_| entry.changed <= known && name != DEFAULT) {
             return Some((old.clone(), true));
         }
-        let new = User::from_rules(name, &bytes_of(&entry.value.as_ref()?.0));
+        let mut new = User::from_rules(name, &bytes_of(&entry.value.as_ref()?.0));
+        if new.name() == DEFAULT && new.is_open() {
+            new.take_login_of(&own_default_user(files));
+        }
         let continues = old.is_some_and(|old| {
             let has_same_login = old.has_passwords_of(&new) && old.is_enabled() == new.is_enabled();
             let was_current = has_lease && known > 0 || pinion_wal::planted::is("stale-login-kept");
@@ -54,6 +59,15 @@ pub fn install(users: &Users, accounts: &Accounts, has_lease: bool) -> Users {
         Some((new.into(), continues))
     });
     users.replaced(accounts.version, entries)
+}
+
+/// The default user as a node's own settings define it.
+#[must_use]
+pub fn own_default_user(files: &Files) -> User {
+    match files.values.get(DEFAULT_USER) {
+        Some(value) => User::from_rules(DEFAULT.to_vec(), &bytes_of(&value.0)),
+        None => User::clone(Users::default().default_user()),
+    }
 }
 
 /// What the replacement of a user's or a key's value does to the access that it grants.
@@ -145,7 +159,7 @@ mod tests {
         let mut accounts = Accounts::default();
         share(&mut accounts, first_accounts(&users, &Files::default()));
         let lines = |users: &Users| Vec::from_iter(users.iter().map(User::line));
-        assert_eq!(lines(&install(&Users::default(), &accounts, false)), lines(&users));
+        assert_eq!(lines(&install(&Users::default(), &accounts, &Files::default(), false)), lines(&users));
     }
 
     #[test]
@@ -192,9 +206,9 @@ mod tests {
                 &mut accounts,
                 first_accounts(&with(&Users::default(), b"app", b"on,>old"), &Files::default()),
             );
-            let before = install(&Users::default(), &accounts, false);
+            let before = install(&Users::default(), &accounts, &Files::default(), false);
             edits.iter().for_each(|rules| share(&mut accounts, change(rules)));
-            let after = install(&before, &accounts, has_lease);
+            let after = install(&before, &accounts, &Files::default(), has_lease);
             assert_eq!(after.now(before.get(b"app").expect("it exists")).is_some(), stays, "{edits:?}");
             assert!(after.now(before.default_user()).is_some());
         }

@@ -9,8 +9,8 @@ use super::catalog::Bit;
 use super::hash::Hash;
 use super::rule::RuleError;
 use super::selector::{Denied, Selector};
-use crate::command::{CommandId, Label, Spec};
-use crate::protocol::resp::Request;
+use crate::command::{CommandId, Label, Spec, find};
+use crate::protocol::resp::{OwnedRequest, Request};
 
 /// Whether payloads of RESTORE are looked through; kept and shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +89,13 @@ impl User {
     #[must_use]
     pub fn has_passwords_of(&self, other: &Self) -> bool {
         self.no_password == other.no_password && self.passwords == other.passwords
+    }
+
+    /// Makes the same logins succeed as for `other`.
+    pub(super) fn take_login_of(&mut self, other: &Self) {
+        (self.enabled, self.no_password) = (other.enabled, other.no_password);
+        self.passwords.clone_from(&other.passwords);
+        self.password_set.clone_from(&other.password_set);
     }
 
     /// Whether `other` is known to have all rights of this user.
@@ -198,6 +205,20 @@ impl User {
             }
         }
         Err(worst)
+    }
+
+    /// Whether it may run the command that consists of these words.
+    #[must_use]
+    pub fn may_run(&self, words: &[&[u8]]) -> bool {
+        self.unrestricted || {
+            let ends = words.iter().scan(0, |end, word| {
+                *end += word.len();
+                Some(*end)
+            });
+            let request = OwnedRequest::from_parts(words.concat(), &Vec::from_iter(ends));
+            let request = request.as_request();
+            find(request).is_ok_and(|(command, spec)| self.check(command, spec, &request).is_ok())
+        }
     }
 
     /// Whether any of its selectors allows a channel or a pattern.

@@ -3,6 +3,7 @@
 use pinion_shard::operation::{Encode, OperationBuf};
 
 use super::Action;
+use crate::protocol::resp::{OwnedRequest, Request};
 
 /// A command that waits until it has something to return.
 #[derive(Clone, Debug)]
@@ -15,6 +16,8 @@ pub struct Blocking {
     pub key_count: u32,
     /// How long it waits. 0 means for ever.
     pub timeout_ms: u64,
+    /// The command, whose permissions are checked again when the users change.
+    pub request: OwnedRequest,
 }
 
 /// What a blocking command waits for.
@@ -32,11 +35,13 @@ pub enum Awaited {
 
 impl Action<'_> {
     pub(super) fn blocking(
+        request: &Request<'_>,
         operation: &impl Encode,
         awaited: Awaited,
         key_count: u32,
         timeout_ms: u64,
     ) -> Self {
-        Self::Blocking(Box::new(Blocking { operation: operation.encode(), awaited, key_count, timeout_ms }))
+        let (operation, request) = (operation.encode(), request.into());
+        Self::Blocking(Box::new(Blocking { operation, awaited, key_count, timeout_ms, request }))
     }
 }

@@ -176,7 +176,7 @@ impl Call<'_> {
             // AWS defines it for FIFO queues only, and some clients send it to all queues.
             attempt: attempt.filter(|_| is_fifo(name)).map(|id| id_of(&["receive", id])),
         };
-        let (deliveries, mut result) = (self.sqs.receive(name, poll, &self.request.head).await?, json!({}));
+        let (deliveries, mut result) = (self.sqs.receive(name, poll, self.request).await?, json!({}));
         if !deliveries.is_empty() {
             result["Messages"] =
                 deliveries.into_iter().map(|delivery| delivery.describe(&system, &patterns)).collect();

@@ -5,13 +5,13 @@
 
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select, select_all};
-use hyper::http::request::Parts;
 
 use super::Sqs;
 use super::claim::{Claim, Delivery};
 use super::fault::{Code, Result};
 use super::partition::Open;
 use crate::http::crowded;
+use crate::service::Request;
 
 /// The steps that a receive takes on a partition before it lets other requests in.
 const STEPS_MAX: usize = 64;
@@ -81,7 +81,7 @@ impl Sqs {
         failure.filter(|_| deliveries.is_empty()).map_or(Ok(deliveries), Err)
     }
 
-    pub(super) async fn receive(&self, name: &str, poll: Poll, head: &Parts) -> Result<Vec<Delivery>> {
+    pub(super) async fn receive(&self, name: &str, poll: Poll, request: &Request) -> Result<Vec<Delivery>> {
         let mut deadline = None;
         let work = async |open: &Open| {
             let wait_s = poll.wait_s.unwrap_or(open.settings.wait_s);
@@ -94,14 +94,17 @@ impl Sqs {
                     return Ok(deliveries);
                 }
                 // Waiting polls must not keep out the producer of their messages.
-                let deadline = deadline
-                    .get_or_insert_with(|| select(self.store.sleep(wait_s * 1000), Box::pin(crowded(head))));
+                let deadline = deadline.get_or_insert_with(|| {
+                    select(self.store.sleep(wait_s * 1000), Box::pin(crowded(&request.head)))
+                });
                 let first_ms =
                     next_ms.iter().min().map_or(0, |next| next.saturating_sub(self.store.now_ms()));
                 let pause_ms = first_ms.clamp(1, wait_s * 1000);
                 let signals = select_all(watches.iter_mut().map(|watch| Box::pin(watch.wait(pause_ms))));
                 match select(deadline, signals).await {
                     Either::Left(_) => return Ok(deliveries),
+                    // The client polls again, and that request is authorized anew.
+                    Either::Right(_) if !request.caller.is_current() => return Ok(deliveries),
                     Either::Right(((true, partition, _), _)) => next_ms[partition] = 0,
                     Either::Right(_) => {}
                 }

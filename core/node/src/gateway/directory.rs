@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use pinion_command::acl::{User, Users, shared};
 use pinion_command::mesh::publish::Published;
-use pinion_command::protocol::resp::OwnedRequest;
 use pinion_gateway::access::{AccessKeys, Caller, Directory, Right};
 use pinion_host::config::Live;
 use pinion_host::host::linux::Siblings;
@@ -32,6 +31,16 @@ impl Accounts {
         self.access_keys.newest().is_some()
             || self.register.accounts.get().is_some_and(|shared| shared.with_prefix(KEY).next().is_some())
     }
+
+    /// Returns a test that holds until the users or the keys change, or the lease ends. Call it before reading them.
+    fn unchanged(&self) -> impl Fn() -> bool + use<> {
+        let (this, users, keys) = (self.clone(), self.users.newest(), self.access_keys.newest());
+        move || {
+            this.cores.now() < this.register.accounts.lease_end()
+                && Arc::ptr_eq(&users, &this.users.newest())
+                && Arc::ptr_eq(&keys, &this.access_keys.newest())
+        }
+    }
 }
 
 /// A user has a right on a resource if it may run this command on a key with the resource's name.
@@ -45,15 +54,7 @@ const fn command_of(right: Right) -> &'static str {
 
 fn caller(user: Arc<User>) -> Caller {
     Caller::new(String::from_utf8_lossy(user.name()).into_owned(), move |right, resource| {
-        user.is_unrestricted() || {
-            let name = command_of(right);
-            let (bytes, end) = ([name, resource].concat().into_bytes(), name.len() + resource.len());
-            // The third word is an empty value.
-            let request = OwnedRequest::from_parts(bytes, &[name.len(), end, end]);
-            let request = request.as_request();
-            pinion_command::command::find(request)
-                .is_ok_and(|(command, spec)| user.check(command, spec, &request).is_ok())
-        }
+        user.may_run(&[command_of(right).as_bytes(), resource.as_bytes(), b""])
     })
 }
 
@@ -72,17 +73,18 @@ impl Directory for Accounts {
     }
 
     fn anyone(&self) -> Option<Caller> {
-        let user = self.users.newest().default_user().clone();
-        (!self.has_keys() && user.is_open()).then(|| caller(user))
+        let (unchanged, user) = (self.unchanged(), self.users.newest().default_user().clone());
+        (!self.has_keys() && user.is_open()).then(|| caller(user).valid_while(unchanged))
     }
 
     fn find(&self, key_id: &str) -> Option<(String, Caller)> {
+        let unchanged = self.unchanged();
         let [secret, name] = match self.register.accounts.get() {
             Some(accounts) => shared::find_key(&accounts, key_id)?,
             None => Option::as_ref(&self.access_keys.newest())?.get(key_id)?.clone(),
         };
         let user = self.users.newest().get(name.as_bytes()).filter(|user| user.is_enabled())?.clone();
-        Some((secret, caller(user)))
+        Some((secret, caller(user).valid_while(unchanged)))
     }
 
     fn login(&self, name: &[u8], password: &[u8]) -> Option<Caller> {

@@ -93,6 +93,39 @@ fn an_isolated_node_serves_no_data_after_a_revocation() {
     }
 }
 
+/// O11
+#[test]
+fn an_isolated_node_runs_no_admin_command_of_a_user_that_may_be_deleted() {
+    let mut scene = scene(908);
+    let [client, waiter] = [(); 2].map(|()| scene.log_in(2, "old"));
+    scene.cluster.send(waiter, &words("XREAD BLOCK 0 STREAMS jobs $"));
+    scene.pass(100);
+    scene.isolate(2, 20 * MILLIS);
+    assert_eq!(scene.ask(0, "ACL DELUSER app"), ":1");
+    for line in ["SLOWLOG GET", "CONFIG SET timeout 1", "ACL LIST", "CLIENT KILL USER default", "SHUTDOWN"] {
+        let reply = scene.say(client, line);
+        assert!(reply.starts_with("-TRYAGAIN this node cannot confirm"), "{line}: {reply}");
+    }
+    assert!(scene.cluster.take_received(waiter).is_some_and(|reply| reply.starts_with(b"-TRYAGAIN")));
+    for line in ["PING", "ROLE", "PINION GROUPS"] {
+        assert!(!scene.say(client, line).starts_with('-'), "{line}");
+    }
+    assert_eq!(scene.ask(2, "CONFIG SET timeout 0"), "+OK", "the node's own settings admit the default user");
+}
+
+/// O11
+#[test]
+fn a_blocked_client_on_another_node_takes_nothing_after_a_revocation() {
+    let mut scene = scene(909);
+    let clients = [0, 1, 2].map(|node| scene.log_in(node, "old"));
+    clients.into_iter().for_each(|client| scene.cluster.send(client, &words("BLPOP jobs 0")));
+    scene.pass(100);
+    assert_eq!(scene.ask(0, "ACL SETUSER app resetkeys, RPUSH jobs a b c, LLEN jobs"), "+OK :3 :3");
+    for client in clients {
+        assert!(scene.cluster.take_received(client).is_some_and(|reply| reply.starts_with(b"-NOPERM")));
+    }
+}
+
 /// O8
 #[test]
 fn elections_do_not_prolong_the_wait_for_an_isolated_node() {

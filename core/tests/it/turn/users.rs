@@ -2,6 +2,8 @@
 
 use std::net::Ipv4Addr;
 
+use super::databases::ask;
+use super::node::fresh;
 use super::*;
 use pinion_core::config::Live;
 use pinion_core::publish::Published;
@@ -69,6 +71,62 @@ fn the_connections_of_a_deleted_user_end() {
     );
     expect(&mut host, admin, &words("ACL USERS"), "*1\r\n$7\r\ndefault\r\n");
     host.machines().for_each(Core::check);
+}
+
+/// O6
+#[test]
+fn a_blocked_client_that_loses_a_right_gets_noperm_and_takes_nothing() {
+    let mut node = fresh(&roomy(2, 4, seed(77)));
+    let admin = node.connect(0);
+    assert_eq!(ask(&mut node, admin, "XGROUP CREATE s g $ MKSTREAM"), "+OK");
+    for (wait, rules, write, replies) in [
+        ("BLPOP a 0", "-@all", "RPUSH a x; LPOP a", ":1 x"),
+        ("BLPOP a b c d 0", "resetkeys ~b ~c ~d", "RPUSH a x; LPOP a", ":1 x"),
+        ("BLMOVE {a} {a}b LEFT LEFT 0", "resetkeys ~{a}", "RPUSH {a} x; LPOP {a}", ":1 x"),
+        ("BZPOPMIN z 0", "resetkeys %R~z", "ZADD z 1 x; ZREM z x", ":1 :1"),
+        ("XREAD BLOCK 0 STREAMS t $", "-xread", "XADD t 1 f v", "1-0"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "-@stream", "XADD s 1 f v; XACK s g 1", "1-0 :0"),
+    ] {
+        assert_eq!(ask(&mut node, admin, "ACL SETUSER bob on >pw allkeys +@all"), "+OK");
+        let clients = [0, 1].map(|core| node.connect(core));
+        for client in clients {
+            expect(&mut node, client, &words("AUTH bob pw"), "+OK\r\n");
+            node.send(client, &words(wait));
+        }
+        node.run_until(100, |_| false);
+        assert_eq!(ask(&mut node, admin, "ACL SETUSER bob -flushall"), "+OK");
+        assert!(clients.iter().all(|&client| node.received(client).is_empty()), "{wait} is still allowed");
+        let pipeline = format!("ACL SETUSER bob {rules}; {write}");
+        assert_eq!(ask(&mut node, admin, &pipeline), format!("+OK {replies}"), "{wait}");
+        node.run_until(100, |_| false);
+        for client in clients {
+            assert!(node.take_received(client).starts_with(b"-NOPERM"), "{wait}");
+            expect(&mut node, client, &words("AUTH bob pw"), "+OK\r\n");
+        }
+    }
+    assert!(ask(&mut node, admin, "ACL LOG").contains("xreadgroup"));
+}
+
+/// O6
+#[test]
+fn a_listener_is_disconnected_when_it_loses_the_command_that_started_it() {
+    let mut host = node(78);
+    let admin = host.connect(0);
+    for (line, rule) in [
+        ("MONITOR", "-monitor"),
+        ("CLIENT TRACKING ON BCAST", "-client|tracking"),
+        ("SUBSCRIBE news", "-subscribe"),
+        ("PSUBSCRIBE *", "-psubscribe"),
+        ("SSUBSCRIBE news", "-ssubscribe"),
+    ] {
+        expect(&mut host, admin, &words("ACL SETUSER bob on >pw allkeys allchannels +@all"), "+OK\r\n");
+        let client = login(&mut host, 1, "bob", "pw");
+        assert!(!call(&mut host, client, line, |reply| reply.ends_with(b"\r\n")).starts_with('-'));
+        for (rule, is_closed) in [("-flushall", false), (rule, true)] {
+            expect(&mut host, admin, &words(&format!("ACL SETUSER bob {rule}")), "+OK\r\n");
+            assert_eq!(host.run_until(100, |host| host.is_closed(client)), is_closed, "{line}, {rule}");
+        }
+    }
 }
 
 /// O6: who has not authenticated may send ten arguments of 16 KiB and no more: at first, after RESET, after a wrong password,

@@ -191,6 +191,7 @@ impl<O: Owner> Context<'_, O> {
         detail: &[u8],
     ) -> bool {
         match subject {
+            Subject::Look => self.state.looks.push((from, gathering, part)),
             Subject::Clients => self.begin_listing(from.0, gathering, part, detail),
             Subject::Counters | Subject::Tally if !detail.is_empty() => {
                 let mut answer = Vec::new();

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use pinion_cluster::cluster::owner::Owner;
 use pinion_command::acl::{DEFAULT, Hash, User, Users, shared};
-use pinion_command::command::{CommandError, CommandId, find};
+use pinion_command::command::{CommandError, CommandId};
 use pinion_command::mesh::chore::{self, Chore};
-use pinion_command::protocol::resp::{Encoder, OwnedRequest, Protocol, Request};
+use pinion_command::protocol::resp::{Encoder, Protocol, Request};
 use pinion_host::ConnId;
 use pinion_shard::accounts::{
     ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, EDIT_RETRY_MS, Edit, Files, Outcome,
@@ -19,7 +19,6 @@ use pinion_shard::members::Level;
 use pinion_wal::{Mono, planted};
 
 use super::Context;
-use crate::connection::conn::Fence;
 use crate::connection::gathering::{Report, Shape};
 
 /// The changes that wait on one core.
@@ -35,6 +34,8 @@ const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
 const NOT_SENT: &str =
     "TRYAGAIN the users were not changed: group 0 does not answer. See `pinionctl cluster status`";
 const REVOKED: &str = "NOPERM this user has lost the right to change users while the command waited";
+const OWN_PASSWORD: &str = "ERR this node's requirepass or ACL file demands a login for the default user. Remove that \
+                            from the settings of every node, and send each SIGHUP first";
 const IN_DOUBT: &str = "UNKNOWN the users may still change: group 0 has not answered in time. Check ACL LIST";
 const UNCONFIRMED: &str = "UNKNOWN the change is stored, but not every member has confirmed it. The first change \
                            needs all members: see `pinionctl cluster status`";
@@ -84,13 +85,7 @@ impl Change {
             Self::Load => ("acl", "load"),
             Self::Share => ("pinion", "users"),
         };
-        let words = [name, subcommand].concat().into_bytes();
-        let request = OwnedRequest::from_parts(words, &[name.len(), name.len() + subcommand.len()]);
-        let (request, user) = (request.as_request(), users.now(&caller.user));
-        find(request)
-            .ok()
-            .zip(user)
-            .is_some_and(|((command, spec), user)| user.check(command, spec, &request).is_ok())
+        users.now(&caller.user).is_some_and(|user| user.may_run(&[name.as_bytes(), subcommand.as_bytes()]))
     }
 
     /// The edit for these accounts, whose users are `users`, or the text of an error.
@@ -98,8 +93,18 @@ impl Change {
         let mut edit = Edit { base: accounts.version, ..Edit::default() };
         match self {
             Self::Set(name, rules) => {
-                let users =
-                    users.with(name, rules.iter().map(Vec::as_slice)).map_err(|error| error.text())?;
+                // The default user in force may have this node's password, which is not the cluster's.
+                let of_cluster =
+                    (name == DEFAULT).then(|| shared::install(users, accounts, &Files::default(), true));
+                let (old, words) = (of_cluster.as_ref().unwrap_or(users), || rules.iter().map(Vec::as_slice));
+                let users = old.with(name, words()).map_err(|error| error.text())?;
+                if name == DEFAULT
+                    && users.default_user().is_open()
+                    && words().any(|rule| rule.eq_ignore_ascii_case(b"nopass"))
+                    && !shared::own_default_user(files).is_open()
+                {
+                    return Err(OWN_PASSWORD.into());
+                }
                 edit.changes
                     .insert(shared::entry_name(name), users.get(name).map(|it| shared::entry_value(it)));
             }
@@ -153,6 +158,8 @@ pub struct SharedUsers {
     pending: VecDeque<Pending>,
     /// When core 0 of a new cluster proposes its users again.
     next_proposal: Mono,
+    /// The last version that this core has reported as enforced.
+    pub enforced: u64,
 }
 
 impl SharedUsers {
@@ -205,8 +212,8 @@ impl<O: Owner> Context<'_, O> {
         if pending.len() >= PENDING_MAX || bytes > ACCOUNT_BYTES_MAX {
             return self.connections.refuse(conn, &TOO_MANY);
         }
-        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return };
-        connection.fence = Some(Fence::default());
+        self.hold_later_commands(conn);
+        let Some(connection) = self.connections.router.conns.get(conn) else { return };
         let caller = Caller { user: connection.session.client.identity.user().clone(), command };
         let gathering = self.connections.gather(conn, command, Shape::Cores(Report::Chore), 1);
         let mut stage = Stage::Queued;
@@ -251,7 +258,8 @@ impl<O: Owner> Context<'_, O> {
         let Some(groups) = self.owner.local() else { return };
         if let Some(accounts) = register.accounts.get() {
             let has_lease = now < register.accounts.lease_end();
-            let installed = |users: &Users| Ok::<_, ()>(shared::install(users, &accounts, has_lease));
+            let files = register.accounts.take_files();
+            let installed = |users: &Users| Ok::<_, ()>(shared::install(users, &accounts, &files, has_lease));
             self.access.users.published().update(installed).expect("it cannot fail");
             groups.note_accounts_installed(accounts.version);
             self.refresh_users();

@@ -1,16 +1,17 @@
 //! ACL subcommands, and the log of denied requests.
 
 use pinion_cluster::cluster::owner::Owner;
-use pinion_cluster::exchange::message::Subject;
+use pinion_cluster::exchange::message::{self, Subject};
 use pinion_command::acl;
 use pinion_command::acl::{Denial, Reason, answer, encode_denials, merged, read_denials};
 use pinion_command::command::{AclAsk, CommandError, CommandId};
 use pinion_command::mesh::chore::Chore;
 use pinion_command::protocol::resp::{Encoder, Request, parse_i64};
-use pinion_host::ConnId;
+use pinion_host::{ConnId, Outbox};
 
 use super::Context;
 use super::shared_users::Change;
+use crate::connection::conn::Fence;
 use crate::connection::gathering::Report as Kind;
 
 /// Entries that ACL LOG shows unless it is told.
@@ -27,6 +28,7 @@ impl<O: Owner> Context<'_, O> {
                 Ok(())
             }
             AclAsk::Load => {
+                self.hold_later_commands(conn);
                 self.chore(conn, command, Chore::LoadUsers);
                 Ok(())
             }
@@ -82,6 +84,36 @@ impl<O: Owner> Context<'_, O> {
         }
     }
 
+    /// Makes the next commands of a connection wait for the reply to a change of users.
+    pub(super) fn hold_later_commands(&mut self, conn: ConnId) {
+        if let Some(connection) = self.connections.router.conns.get_mut(conn) {
+            connection.fence = Some(Fence::default());
+        }
+    }
+
+    /// Replies after every core has applied a change of this node's users to its connections.
+    fn answer_when_enforced(&mut self, conn: ConnId, command: CommandId, kind: Kind) {
+        self.hold_later_commands(conn);
+        self.ask_cores(conn, command, kind, Subject::Look, &[]);
+    }
+
+    /// Confirms that this core has seen a change, once no revoked client of it can take an element.
+    #[inline]
+    pub fn confirm_looks(&mut self, outbox: &mut Outbox) {
+        if self.state.looks.is_empty() || self.connections.has_revoked_waits() {
+            return;
+        }
+        for (from, gathering, part) in self.state.looks.drain(..) {
+            if from == self.settings.core {
+                self.connections.router.deliver_answer(gathering, part, &[]);
+            } else {
+                let mut answer = outbox.buffer();
+                message::begin_answer(&mut answer, gathering, part);
+                outbox.message(from, answer);
+            }
+        }
+    }
+
     fn set_user<'a>(
         &mut self,
         conn: ConnId,
@@ -94,8 +126,7 @@ impl<O: Owner> Context<'_, O> {
         }
         match self.change_own_users(|users| users.with(name, request.args(3))) {
             None => self.change_shared_users(conn, command, Change::of_rules(name, request.args(3))),
-            // Every core takes a turn, and disconnects the subscribers that have lost a channel.
-            Some(Ok(())) => self.ask_cores(conn, command, Kind::Done, Subject::Look, &[]),
+            Some(Ok(())) => self.answer_when_enforced(conn, command, Kind::Done),
             Some(Err(error)) => self.connections.answer(conn, |encoder| encoder.error(&error.text())),
         }
         self.refresh_users();
@@ -126,7 +157,7 @@ impl<O: Owner> Context<'_, O> {
             );
             return Ok(());
         }
-        self.ask_cores(conn, command, Kind::Counted(deleted), Subject::Look, &[]);
+        self.answer_when_enforced(conn, command, Kind::Counted(deleted));
         self.refresh_users();
         Ok(())
     }

@@ -3,13 +3,18 @@
 //! A connection closes in four steps: parsing stops, outstanding replies are sent, the host closes
 //! the socket, and the core forgets the connection.
 
-use pinion_command::acl::{Access, Identity};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use pinion_command::acl::{Access, Denied, Identity, Reason};
 use pinion_command::command::Client;
+use pinion_command::protocol::bus::Space;
 use pinion_host::{Address, ConnId};
 use pinion_shard::CoreId;
 
 use super::Connections;
 use super::conn::{Connection, Monitoring, Phase, Session};
+use super::parked::End;
 
 /// Numbers of clients are given out so that cores never give the same: the core, then a count.
 const CLIENTS_PER_CORE: u64 = 1 << 40;
@@ -18,6 +23,25 @@ const CLIENTS_PER_CORE: u64 = 1 << 40;
 const STRANGER: &[u8] = b"DENIED Redis is running in protected mode because protected mode is enabled and no password is set \
     for the default user. In this mode connections are only accepted from the loopback interface. Set a password from there \
     with 'CONFIG SET requirepass' or 'ACL SETUSER default', or start the server with --protected-mode no";
+
+impl Connection {
+    /// Whether its user could start again whatever sends it data: MONITOR, tracking and subscriptions.
+    fn may_keep_listening(&self) -> bool {
+        let (client, user) = (&self.session.client, self.session.client.identity.user());
+        let may_keep = |(space, names): (Space, &BTreeSet<Rc<[u8]>>)| {
+            let command: &[u8] = match space {
+                Space::Channel => b"subscribe",
+                Space::Pattern => b"psubscribe",
+                Space::Shard => b"ssubscribe",
+            };
+            names.first().is_none_or(|name| user.may_run(&[command, name]))
+        };
+        (self.monitoring == Monitoring::No || user.may_run(&[b"monitor"]))
+            && (client.tracking.is_none() || user.may_run(&[b"client", b"tracking"]))
+            && self.subscribed.as_ref().is_none_or(|all| Space::ALL.into_iter().zip(all.iter()).all(may_keep))
+            && self.may_keep_subscriptions()
+    }
+}
 
 impl Connections {
     /// Adds a connection. It is closed at once if the core is `stopping`, or if protected mode
@@ -71,18 +95,35 @@ impl Connections {
         }
     }
 
-    /// Applies a new snapshot of the users. Drains the connections of deleted users, subscribers
-    /// that have lost a channel, and remote connections that have not logged in if protected mode is now in force.
-    pub fn follow_users(&mut self, access: &Access) {
+    /// Applies a new snapshot of the users. Drains the connections of deleted users, listeners that have lost
+    /// a right, and remote connections that have not logged in if protected mode is now in force.
+    /// Ends the blocking commands that are no longer allowed, and returns their entries for the ACL log.
+    pub fn follow_users(&mut self, access: &Access) -> Vec<(ConnId, Reason, Vec<u8>)> {
         let rejects_remote = access.rejects_remote_clients();
-        let left = |connection: &mut Connection| {
-            let identity = &mut connection.session.client.identity;
+        let (mut left, mut denials) = (Vec::new(), Vec::new());
+        for connection in self.router.conns.iter_mut() {
+            let (conn, identity) = (connection.id, &mut connection.session.client.identity);
             let is_stranger = !connection.session.peer.is_local() && !identity.is_proven();
             let stays = identity.follow(&access.users) && !(is_stranger && rejects_remote);
-            (!stays || !connection.may_keep_subscriptions()).then_some(connection.id)
-        };
-        let left: Vec<ConnId> = self.router.conns.iter_mut().filter_map(left).collect();
+            let identity = &connection.session.client.identity;
+            if !stays || !connection.may_keep_listening() {
+                self.parked.revoke(conn, End::Closed);
+                left.push(conn);
+            } else if let Some((command, request)) = self.parked.request(conn) {
+                if !identity.is_authenticated() {
+                    self.parked.revoke(conn, End::Denied(Denied::Command));
+                } else if let Err(denied) = identity.user().check(command, command.spec(), &request) {
+                    let object = match denied {
+                        Denied::Command => command.spec().name.as_bytes(),
+                        Denied::Key(at) | Denied::Channel(at) => request.arg(at),
+                    };
+                    denials.push((conn, denied.into(), object.to_vec()));
+                    self.parked.revoke(conn, End::Denied(denied));
+                }
+            }
+        }
         left.into_iter().for_each(|conn| self.drain(conn));
+        denials
     }
 
     /// Drains the connections that get data without asking: subscribers, monitors and tracking clients.

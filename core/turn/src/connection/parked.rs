@@ -1,7 +1,7 @@
 //! Clients in a blocking command, such as BLPOP or XREAD with BLOCK.
 //!
 //! The [leader](pinion_cluster::exchange::parking) holds the request and attempts it. This side sends it again
-//! whenever it comes back unanswered. A timeout, CLIENT UNBLOCK or a disconnect only recalls the
+//! whenever it comes back unanswered. A timeout, CLIENT UNBLOCK, a disconnect or a revocation only recalls the
 //! request. The client is answered when the leader has replied, so that no element is dropped.
 //!
 //! If the leader's reply is lost, the request is *in doubt*. This side then sends an
@@ -14,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use pinion_cluster::cluster::route::{Route, Routes};
 use pinion_cluster::exchange::parking::{Park, Returned, Sent, Supply};
 use pinion_cluster::waiter::Waiter;
+use pinion_command::acl::Denied;
 use pinion_command::command::{Awaited, Blocking, CommandError, CommandId, Span, encode};
+use pinion_command::protocol::resp::Request;
 use pinion_host::ConnId;
 use pinion_shard::limits::FENCED_MS_MAX;
 use pinion_shard::transaction::postpone;
@@ -28,7 +30,7 @@ use super::{Connections, Sender};
 
 /// The least time between two messages about one request.
 const RESEND_MILLIS: u64 = 20;
-/// The limits on [`Park::held_bytes`], for one request and for all clients of a core.
+/// The limits on [`Park::held_bytes`], for one request and for all clients of a core. The latter includes their commands.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 const CORE_BYTES_MAX: usize = 32 << 20;
 
@@ -45,8 +47,10 @@ pub enum End {
     Timeout,
     /// CLIENT UNBLOCK asks for an error.
     Unblocked,
-    /// The server closes the connection.
+    /// The server closes the connection, or cannot confirm that its users are current.
     Closed,
+    /// Its user may no longer run the command.
+    Denied(Denied),
 }
 
 /// What became of a request that was sent.
@@ -121,6 +125,8 @@ pub struct ParkedClients {
     /// When each client needs attention.
     alarms: BTreeSet<(Mono, ConnId)>,
     due_attempts: Vec<DueAttempt>,
+    /// The clients whose wait a change of users has forbidden. An attempt of theirs may still run.
+    revoked: BTreeSet<ConnId>,
     /// The last ticket of a client that waits in several groups.
     last_ticket: u64,
     bytes: usize,
@@ -163,10 +169,44 @@ impl ParkedClients {
         self.set_alarm(conn, Some(Mono(0)));
         true
     }
+
+    /// Ends the wait of a client that has lost its rights. It gets no further attempt, even if its time is up already.
+    pub(super) fn revoke(&mut self, conn: ConnId, end: End) {
+        if let Some(client) = self.clients.get_mut(&conn) {
+            client.end = None;
+            self.end(conn, end);
+            self.revoked.insert(conn);
+        }
+    }
+
+    /// The command in which a client waits, unless it is revoked already.
+    pub(super) fn request(&self, conn: ConnId) -> Option<(CommandId, Request<'_>)> {
+        let client = self.clients.get(&conn).filter(|_| !self.revoked.contains(&conn))?;
+        Some((client.command, client.blocking.request.as_request()))
+    }
 }
 
 impl Connections {
+    /// Whether any client of this core is in a blocking command.
+    pub fn has_parked_clients(&self) -> bool {
+        !self.parked.clients.is_empty()
+    }
+
+    /// Whether a client that has lost its rights could still take an element.
+    pub fn has_revoked_waits(&self) -> bool {
+        !self.parked.revoked.is_empty()
+    }
+
+    /// Ends all blocking commands with a retryable error.
+    #[cold]
+    pub fn end_parked_waits(&mut self) {
+        for conn in Vec::from_iter(self.parked.clients.keys().copied()) {
+            self.parked.end(conn, End::Closed);
+        }
+    }
+
     fn leave_parking(&mut self, conn: ConnId) {
+        self.parked.revoked.remove(&conn);
         self.parked.set_alarm(conn, None);
         self.parked.bytes -= self.parked.clients.remove(&conn).map_or(0, |client| client.bytes);
         self.go_on(conn);
@@ -182,6 +222,7 @@ impl Connections {
             // A null would claim that the keys were empty.
             End::Timeout if failing_since.is_none() => encoder.null_array(),
             End::Timeout | End::Closed => encode(command, Reply::Error(ReplyError::TryAgain), encoder),
+            End::Denied(denied) => CommandError::NoPermission(command.spec().name, denied).encode(encoder),
             End::Unblocked => encoder.error(b"UNBLOCKED client unblocked via CLIENT UNBLOCK"),
         });
         self.leave_parking(conn);
@@ -195,11 +236,12 @@ impl Sender<'_> {
         let Connections { router, parked, now, .. } = self.connections;
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
         let (database, has_ended) = (connection.session.client.database, connection.ended);
-        let bytes = park(&blocking, database, 0).held_bytes();
-        if bytes > REQUEST_BYTES_MAX || parked.bytes + bytes > CORE_BYTES_MAX {
+        let held_bytes = park(&blocking, database, 0).held_bytes();
+        let bytes = held_bytes + blocking.request.bytes();
+        if held_bytes > REQUEST_BYTES_MAX || parked.bytes + bytes > CORE_BYTES_MAX {
             return self
                 .connections
-                .refuse(conn, if bytes > REQUEST_BYTES_MAX { &TOO_LONG } else { &TOO_MANY });
+                .refuse(conn, if held_bytes > REQUEST_BYTES_MAX { &TOO_LONG } else { &TOO_MANY });
         }
         // A wait that the client chose is no latency: it is counted, not measured.
         let place = connection.ring.take_place(0);

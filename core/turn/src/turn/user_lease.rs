@@ -1,8 +1,9 @@
 //! Keeps a member from serving data while it cannot know that its users are current.
 //!
-//! Logins and diagnostics go on. Other commands wait for the lease, for at most `request-timeout`.
+//! Logins and status reports go on. Commands on data and admin commands wait for the lease, for at most `request-timeout`.
 
 use pinion_cluster::cluster::owner::Owner;
+use pinion_command::acl::{DEFAULT, shared};
 use pinion_command::command::{Action, ClientAsk, CommandError, CommandId, Label, PubSubAsk};
 use pinion_command::protocol::resp::Request;
 use pinion_host::ConnId;
@@ -10,7 +11,7 @@ use pinion_wal::Mono;
 
 use super::Core;
 use super::retry::{Access, access_of};
-use crate::connection::Flow;
+use crate::connection::{Connections, Flow};
 
 /// While clients wait, the core looks at the lease this often.
 const POLL_MS: u64 = 10;
@@ -22,17 +23,36 @@ const NO_LEASE: CommandError<'static> = CommandError::Text(
     "TRYAGAIN this node cannot confirm that it has the current users: try another node, or see `pinionctl cluster status`",
 );
 
+/// The admin commands that need no lease. Most report the node's status, without keys, values or users. The last two
+/// change nothing before the node has a lease, and then check their caller again.
+const WITHOUT_LEASE: [&str; 11] = [
+    "cluster|replicas",
+    "cluster|slaves",
+    "pinion|catalog",
+    "pinion|groups",
+    "pinion|latency",
+    "pinion|plan",
+    "pinion|stages",
+    "pinion|storage",
+    "pinion|users",
+    "acl|deluser",
+    "acl|setuser",
+];
+
 /// One core's view of the node's lease on its users.
 #[derive(Default)]
 pub(super) struct UserLease {
     pub is_missing: bool,
+    /// When the lease ends, if the node has one that ends.
+    end: Option<Mono>,
     /// Set while clients wait.
     next_recheck: Option<Mono>,
 }
 
 impl UserLease {
-    pub fn next_deadline(&self, now: Mono) -> Option<Mono> {
-        self.next_recheck.map(|_| now.plus_millis(POLL_MS))
+    pub fn next_deadline(&self, now: Mono, connections: &Connections) -> Option<Mono> {
+        let poll = self.next_recheck.map(|_| now.plus_millis(POLL_MS));
+        poll.or(self.end.filter(|_| connections.has_parked_clients()))
     }
 }
 
@@ -49,10 +69,13 @@ impl<O: Owner> Core<O> {
     /// Call it before the core looks at the users, because the lease covers only what was published before it.
     #[inline]
     pub(super) fn look_at_user_lease(&mut self, now: Mono) {
-        let is_missing = self.owner.register().is_some_and(|register| register.accounts.lease_end() <= now);
+        let end = self.owner.register().map(|register| register.accounts.lease_end());
+        let is_missing = end.is_some_and(|end| end <= now);
         if is_missing && !self.user_lease.is_missing {
             self.connections.drain_listeners();
+            self.connections.end_parked_waits();
         }
+        self.user_lease.end = end.filter(|end| !is_missing && end.0 < u64::MAX);
         self.user_lease.is_missing = is_missing;
     }
 
@@ -65,6 +88,19 @@ impl<O: Owner> Core<O> {
         }
     }
 
+    /// Whether a client has a login that the node's own settings grant: that of the default user, which cannot be
+    /// deleted. An operator can thus administer a node that has lost its majority.
+    fn is_local_operator(&self, conn: ConnId) -> bool {
+        let connection = self.connections.router.conns.get(conn);
+        connection.zip(self.owner.register()).is_some_and(|(connection, register)| {
+            let user = connection.session.client.identity.user();
+            user.name() == DEFAULT && {
+                let own = shared::own_default_user(&register.accounts.files());
+                own.is_enabled() && own.has_passwords_of(user)
+            }
+        })
+    }
+
     /// What becomes of a command while the lease is missing.
     #[cold]
     pub(super) fn await_user_lease(
@@ -74,7 +110,10 @@ impl<O: Owner> Core<O> {
         action: &Action<'_>,
         request: &Request<'_>,
     ) -> Option<Flow> {
-        let connection = self.connections.router.conns.get_mut(conn).filter(|_| needs_lease(action))?;
+        let spec = Label::of(command, request).spec();
+        let is_admin = spec.is_some_and(|spec| spec.has_flag("admin") && !WITHOUT_LEASE.contains(&spec.name));
+        let must_wait = needs_lease(action) || is_admin && !self.is_local_operator(conn);
+        let connection = self.connections.router.conns.get_mut(conn).filter(|_| must_wait)?;
         let now = self.clock.now.mono;
         let known = connection.lease_deadline.filter(|at| now < at.plus_millis(2 * RECHECK_MS));
         let deadline = known.unwrap_or(now.plus_millis(self.live.request_timeout_ms));

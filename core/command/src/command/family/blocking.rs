@@ -69,7 +69,7 @@ pub(super) const ROWS: &[Spec] = &[
         since: "6.2.0",
         summary: "Moves an element between lists, or waits until the source exists",
         complexity: "One pop and one push",
-        parse: |request| list_move(lmove(&request)?, request.arg(5)),
+        parse: |request| list_move(&request, lmove(&request)?, request.arg(5)),
         ..EMPTY
     },
     Spec {
@@ -84,7 +84,7 @@ pub(super) const ROWS: &[Spec] = &[
         since: "2.2.0",
         summary: "Moves the tail of one list to the head of another, or waits until the source exists",
         complexity: "One pop and one push",
-        parse: |request| list_move(rpoplpush(&request)?, request.arg(3)),
+        parse: |request| list_move(&request, rpoplpush(&request)?, request.arg(3)),
         ..EMPTY
     },
     Spec {
@@ -154,13 +154,20 @@ fn keys_and_timeout<'a>(request: &Request<'a>) -> Result<(Vec<Key<'a>>, u64), Co
     Ok(((1..last).map(|at| key_at(request, at)).collect::<Result<_, _>>()?, timeout_ms))
 }
 
-fn await_list(keys: Vec<Key<'_>>, end: End, count: Option<u64>, timeout_ms: u64) -> Action<'static> {
+fn await_list(
+    request: &Request<'_>,
+    keys: Vec<Key<'_>>,
+    end: End,
+    count: Option<u64>,
+    timeout_ms: u64,
+) -> Action<'static> {
     let mut packed = Vec::new();
     let attempt = BLMPop { keys: Sequence::pack(keys, &mut packed), end, count, is_retry: false };
-    Action::blocking(&attempt, Awaited::List, attempt.keys.count(), timeout_ms)
+    Action::blocking(request, &attempt, Awaited::List, attempt.keys.count(), timeout_ms)
 }
 
 fn await_sorted_set(
+    request: &Request<'_>,
     keys: Vec<Key<'_>>,
     is_max: bool,
     count: Option<u64>,
@@ -168,25 +175,30 @@ fn await_sorted_set(
 ) -> Action<'static> {
     let mut packed = Vec::new();
     let attempt = BZMPop { keys: Sequence::pack(keys, &mut packed), is_max, count, is_retry: false };
-    Action::blocking(&attempt, Awaited::SortedSet, attempt.keys.count(), timeout_ms)
+    Action::blocking(request, &attempt, Awaited::SortedSet, attempt.keys.count(), timeout_ms)
 }
 
 fn list_pop(request: Request<'_>, end: End) -> Parsed<'_> {
-    keys_and_timeout(&request).map(|(keys, timeout_ms)| await_list(keys, end, None, timeout_ms))
+    keys_and_timeout(&request).map(|(keys, timeout_ms)| await_list(&request, keys, end, None, timeout_ms))
 }
 
 fn blmpop(request: Request<'_>) -> Parsed<'_> {
     let (keys, end, count) = multi_pop(&request, 2, end)?;
-    Ok(await_list(keys, end, Some(count), timeout_ms(request.arg(1))?))
+    Ok(await_list(&request, keys, end, Some(count), timeout_ms(request.arg(1))?))
 }
 
-fn list_move<'a>(LMove { source, target, from, to }: LMove<'a>, timeout: &[u8]) -> Parsed<'a> {
+fn list_move<'a>(
+    request: &Request<'_>,
+    LMove { source, target, from, to }: LMove<'a>,
+    timeout: &[u8],
+) -> Parsed<'a> {
     let attempt = BLMove { source, target, from, to, is_retry: false };
-    Ok(Action::blocking(&attempt, Awaited::List, 1, timeout_ms(timeout)?))
+    Ok(Action::blocking(request, &attempt, Awaited::List, 1, timeout_ms(timeout)?))
 }
 
 fn sorted_set_pop(request: Request<'_>, is_max: bool) -> Parsed<'_> {
-    keys_and_timeout(&request).map(|(keys, timeout_ms)| await_sorted_set(keys, is_max, None, timeout_ms))
+    keys_and_timeout(&request)
+        .map(|(keys, timeout_ms)| await_sorted_set(&request, keys, is_max, None, timeout_ms))
 }
 
 fn bzmpop(request: Request<'_>) -> Parsed<'_> {
@@ -194,5 +206,5 @@ fn bzmpop(request: Request<'_>) -> Parsed<'_> {
         (is(word, "min") || is(word, "max")).then(|| is(word, "max")).ok_or(CommandError::Syntax)
     };
     let (keys, is_max, count) = multi_pop(&request, 2, side)?;
-    Ok(await_sorted_set(keys, is_max, Some(count), timeout_ms(request.arg(1))?))
+    Ok(await_sorted_set(&request, keys, is_max, Some(count), timeout_ms(request.arg(1))?))
 }

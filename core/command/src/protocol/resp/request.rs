@@ -40,7 +40,7 @@ pub struct Request<'a> {
 }
 
 /// A copy of a request that outlives the receive buffer.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct OwnedRequest {
     bytes: Vec<u8>,
     spans: SmallVec<[Span; 6]>,

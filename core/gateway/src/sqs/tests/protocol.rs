@@ -238,6 +238,24 @@ fn stored_values_round_trip_and_damaged_ones_do_not_panic() {
 }
 
 #[test]
+fn a_long_poll_takes_nothing_after_its_user_has_changed() {
+    run(async {
+        let (node, is_current) = (Cluster::new(1).node(), std::rc::Rc::new(std::cell::Cell::new(true)));
+        node.create("q", json!({})).await;
+        let seen = is_current.clone();
+        let caller = Caller::unrestricted().valid_while(move || seen.get());
+        let poll = node.call_as(caller, "ReceiveMessage", json!({"QueueUrl": "q", "WaitTimeSeconds": 20}));
+        let revoke = async {
+            sleep_ms(1000).await;
+            is_current.set(false);
+            node.send_all("q", &["a"]).await;
+        };
+        assert_eq!(futures_util::future::join(poll, revoke).await.0, Ok(json!({})));
+        assert_eq!(bodies(&node.receive("q", 1, 0).await), ["a"]);
+    });
+}
+
+#[test]
 fn a_long_poll_ends_early_if_its_connection_is_evicted() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

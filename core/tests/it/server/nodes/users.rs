@@ -136,6 +136,28 @@ fn a_reload_applies_an_old_line_and_a_restart_with_an_old_file_grants_and_delete
     }
 }
 
+/// O11
+#[test]
+fn a_node_requires_its_own_password_if_the_cluster_has_none() {
+    let Some(cpus) = cpus(1) else { return };
+    let nodes = Nodes::new("own-password", 28);
+    let mut servers = nodes.start_all(&cpus);
+    for password in ["shared", ""] {
+        let mut client = servers[0].connect();
+        client.ask(&["AUTH", "shared"]);
+        assert_eq!(settled(&mut client, &["CONFIG", "SET", "requirepass", password]), "OK");
+    }
+    servers[1].kill();
+    let flags = [&nodes.flags(1, &cpus)[..], &["--requirepass", "admin"]].concat();
+    servers[1] = Server::start(&nodes.scratches[1], &flags);
+    assert!(servers[1].connect().ask(&["GET", "k"]).starts_with("NOAUTH"));
+    assert_eq!(settled(&mut admin(&servers[1]), &["ACL", "SETUSER", "default", "-keys"]), "OK");
+    assert!(servers[1].connect().ask(&["GET", "k"]).starts_with("NOAUTH"));
+    assert_eq!(servers[0].connect().ask(&["PING"]), "PONG", "the password stays on its node");
+    let refusal = admin(&servers[1]).ask(&["CONFIG", "SET", "requirepass", ""]);
+    assert!(refusal.contains("this node's requirepass"), "{refusal}");
+}
+
 #[test]
 fn a_changed_requirepass_takes_effect_with_the_restart_of_one_node() {
     let Some(cpus) = cpus(1) else { return };

@@ -145,9 +145,9 @@ impl Sender<'_> {
         let is_due_attempt =
             !spread.has_attempted && is_there && !pinion_wal::planted::is("rerouted-wait-fails");
         match (&spread.attempt, client.end.filter(|end| *end != End::Timeout || !is_due_attempt)) {
-            (Some(is_cancelled), end) => {
-                is_cancelled.set(end.is_some_and(|end| spread.has_blocked || end == End::Closed))
-            }
+            (Some(is_cancelled), end) => is_cancelled.set(
+                end.is_some_and(|end| spread.has_blocked || matches!(end, End::Closed | End::Denied(_))),
+            ),
             (None, Some(end)) => {
                 // A null is true if the keys were empty at any moment of the wait.
                 client.failing_since = (!spread.has_blocked).then_some(now);

@@ -119,14 +119,19 @@ pub(super) fn xread(request: Request<'_>) -> Parsed<'_> {
         let sources = Sequence::pack(sources, &mut packed);
         return Ok(match options.block_ms {
             None => Action::operation(&XReadLast { sources, count }),
-            Some(millis) => {
-                Action::blocking(&BXReadLast { sources, count }, Awaited::Entries, sources.count(), millis)
-            }
+            Some(millis) => Action::blocking(
+                &request,
+                &BXReadLast { sources, count },
+                Awaited::Entries,
+                sources.count(),
+                millis,
+            ),
         });
     }
     Ok(match options.block_ms {
         None => Action::operation(&XRead { sources, count }),
         Some(millis) => Action::blocking(
+            &request,
             &BXRead { sources, count, is_retry: false },
             Awaited::Entries,
             sources.count(),
@@ -144,7 +149,13 @@ pub(super) fn xreadgroup(request: Request<'_>) -> Parsed<'_> {
         None => Action::operation(&XReadGroup { sources, group, consumer, count, no_ack }),
         Some(millis) => {
             let attempt = BXReadGroup { sources, group, consumer, count, no_ack, is_retry: false };
-            Action::blocking(&attempt, Awaited::GroupEntries(group.to_vec()), sources.count(), millis)
+            Action::blocking(
+                &request,
+                &attempt,
+                Awaited::GroupEntries(group.to_vec()),
+                sources.count(),
+                millis,
+            )
         }
     })
 }
