@@ -103,7 +103,10 @@ impl<O: Owner> Context<'_, O> {
             self.observer.spikes.set_threshold(self.live.latency_monitor_millis);
             configure_groups(self.owner, self.live, self.settings);
         }
-        self.account.check_maxmemory(self.live.maxmemory, self.settings.buffer_bytes);
+        if self.account.follow_maxmemory(self.live.maxmemory, self.settings.buffer_bytes) {
+            self.owner.set_memtable_bytes_max(self.account.memtable_bytes_max());
+            self.owner.set_cache_bytes_max(self.account.cache_bytes_max());
+        }
         self.account.out_of_space =
             self.owner.register().is_some_and(|register| register.is_short_of_space());
         self.connections.follow_timeout(&self.live.clients);

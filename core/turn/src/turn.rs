@@ -219,7 +219,7 @@ impl<O: Owner> Core<O> {
                 Passwords::new(&settings.password_seed, core.0),
                 protected,
             ),
-            account: Account::new(core, budgets, &settings.usage),
+            account: Account::new(core, cores, budgets, &settings.usage),
             observer: Observer::new(
                 Slow::new(live.slowlog_above_micros, live.slowlog_max),
                 Spikes::new(live.latency_monitor_millis),
@@ -526,7 +526,7 @@ impl<O: Owner> Core<O> {
         let Self { account, owner, connections, clock, .. } = self;
         let client_bytes = connections.follow_reservations();
         let held = owner.held();
-        account.report_usage(held.memtable_bytes + held.proposal_bytes + client_bytes);
+        account.report_usage(held.proposal_bytes + client_bytes);
         if let Some(bytes) = account.follow_memtables(held.memtable_bytes) {
             owner.set_memtable_bytes_max(bytes);
         }

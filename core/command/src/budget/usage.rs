@@ -1,7 +1,7 @@
-//! What the cores of a node hold of its memory together, as `maxmemory` judges it.
+//! The memory that the cores of a node hold for requests and replies.
 //!
-//! What may be dropped at any time does not count: the cache of blocks that stand on the disk. Redis leaves out what eviction
-//! could not free in the same way (`mem_not_counted_for_evict`).
+//! Writes are refused when it exceeds `maxmemory`. Memtables and caches do not count, because a flush or an eviction
+//! frees them. They [shrink](super::Account::follow_maxmemory) as this sum grows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -579,8 +579,8 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Bytes,
         "BYTES",
         "0",
-        "Refuse commands that add data while memory use exceeds this, such as 512mb. Nothing is evicted. 0 \
-         means no limit",
+        "Flush memtables and shrink caches to keep memory use below this, such as 512mb. Commands that add \
+         data are refused only if buffers and requests alone exceed it. No key is evicted. 0 means no limit",
     )
     .reloads(),
     setting(

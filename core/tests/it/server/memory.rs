@@ -395,3 +395,46 @@ fn an_element_in_a_suspended_reply_is_caught() {
     let test = "server::memory::suspended_replies_hold_no_long_element";
     pinion_core::planted::assert_caught("reply-suspended-within-element", &[test]);
 }
+
+#[test]
+fn memtables_and_caches_follow_maxmemory_and_writes_go_on() {
+    const LIMIT_BYTES: u64 = 32 << 20;
+    let scratch = Scratch::new("maxmemory");
+    let Some(cpus) = super::cpus(1) else { return };
+    let flags = ["--cores", &cpus, "--memory", "4GiB", "--groups", "2", "--maxmemory", "32mb"];
+    let server = Server::start(&scratch, &flags);
+    let mut client = server.connect();
+    let used_bytes = || -> u64 {
+        let info = server.connect().ask(&["INFO", "memory"]);
+        info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).expect("it is shown")
+    };
+    let mut rng = fastrand::Rng::with_seed(1);
+    let value: String = std::iter::repeat_with(|| rng.alphanumeric()).take(4_096).collect();
+    // Writes 50 MiB to so many sets of 100 keys. Returns the highest usage.
+    let run = |client: &mut super::Client, sets: usize| {
+        let usages = (0..128).map(|round| {
+            let keys = Vec::from_iter((0..100).map(|key| format!("{{{}}}{key}", round % sets)));
+            let pairs = keys.iter().flat_map(|key| [&key[..], &value]);
+            assert_eq!(client.ask(&Vec::from_iter(["MSET"].into_iter().chain(pairs))), "OK");
+            used_bytes()
+        });
+        usages.max().expect("there are rounds")
+    };
+    assert!(run(&mut client, 1) <= LIMIT_BYTES);
+    assert_eq!(client.ask(&["CONFIG", "SET", "maxmemory", "0"]), "OK");
+    assert!(run(&mut client, 128) > LIMIT_BYTES, "the memtables may grow again");
+    assert_eq!(client.ask(&["CONFIG", "SET", "maxmemory", "32mb"]), "OK");
+    super::nodes::eventually(|| used_bytes() <= LIMIT_BYTES);
+    let read_all = |client: &mut super::Client| {
+        for set in 0..128 {
+            (0..100).for_each(|key| client.send(&["GET", &format!("{{{set}}}{key}")]));
+            assert!((0..100).all(|_| client.receive().as_ref() == Some(&value)));
+        }
+        used_bytes()
+    };
+    assert!(read_all(&mut client) <= LIMIT_BYTES);
+    assert_eq!(client.ask(&["CONFIG", "SET", "maxmemory", "1gb"]), "OK");
+    assert!(read_all(&mut client) > LIMIT_BYTES, "the cache may grow again");
+    assert_eq!(client.ask(&["CONFIG", "SET", "maxmemory", "32mb"]), "OK");
+    super::nodes::eventually(|| used_bytes() <= LIMIT_BYTES);
+}

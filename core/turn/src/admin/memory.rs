@@ -58,10 +58,10 @@ impl Memory {
         self.buffers + self.memtables + self.cache + self.proposals + self.clients
     }
 
-    /// What `maxmemory` is compared with.
+    /// What no flush or eviction frees. Writes are refused while it exceeds `maxmemory`.
     #[must_use]
     pub const fn counted(&self) -> u64 {
-        self.used() - self.cache
+        self.used() - self.rows()
     }
 
     const fn rows(&self) -> u64 {
@@ -83,7 +83,7 @@ impl Memory {
         add("used_memory_overhead", self.used() - self.rows());
         add("used_memory_startup", self.buffers);
         add("used_memory_dataset", self.rows());
-        add("mem_not_counted_for_evict", self.cache);
+        add("mem_not_counted_for_evict", self.rows());
         add("mem_clients_normal", self.clients);
         add("mem_clients_slaves", 0);
         add("mem_aof_buffer", self.proposals);
@@ -152,8 +152,8 @@ impl Memory {
         let mut found = Vec::new();
         if self.limit > 0 && self.counted() > self.limit {
             found.push(format!(
-                "Writes are refused: {} are used and maxmemory is {}. Raise it with CONFIG SET maxmemory, or set it to 0: rows go to \
-                 the disk and need no limit of their own.",
+                "Writes are refused: buffers and requests use {}, and maxmemory is {}. Raise it with CONFIG SET maxmemory, or set it \
+                 to 0: rows go to the disk and need no limit of their own.",
                 human(self.counted()),
                 human(self.limit)
             ));
@@ -218,8 +218,8 @@ mod tests {
         assert!(BUSY.doctor().contains("Nothing about"), "{}", BUSY.doctor());
         let cases = [
             (
-                Memory { limit: 39 << 20, ..BUSY },
-                "Writes are refused: 40.00M are used and maxmemory is 39.00M",
+                Memory { limit: 9 << 20, ..BUSY },
+                "Writes are refused: buffers and requests use 10.00M, and maxmemory is 9.00M",
             ),
             (Memory { clients: 60 << 20, ..BUSY }, "Clients hold 60.00M"),
             (Memory { resident: 300 << 20, ..BUSY }, "more than the 256.00M"),
@@ -229,8 +229,8 @@ mod tests {
             let text = memory.doctor();
             assert!(text.contains(expected) && text.lines().count() == 1, "{text}");
         }
-        // The cache does not count: it could go at any time.
-        assert!(Memory { limit: 40 << 20, ..BUSY }.doctor().contains("Nothing about"));
+        // The memtables and the cache do not count, because they shrink.
+        assert!(Memory { limit: 10 << 20, ..BUSY }.doctor().contains("Nothing about"));
     }
 
     #[test]

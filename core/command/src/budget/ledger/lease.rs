@@ -78,6 +78,11 @@ impl Budget {
         Lease { budget: self.clone(), chunks: 0, share: self.fair_chunks, wants: false }
     }
 
+    /// The bytes of each core when all want as many as they can get.
+    pub(crate) const fn fair_bytes(&self) -> u64 {
+        self.floor_bytes + self.fair_chunks * self.chunk_bytes
+    }
+
     /// An equal share of the pool.
     pub(super) const fn fair_chunks(&self) -> u64 {
         self.fair_chunks
