@@ -42,13 +42,15 @@ const NEVER: Mono = Mono(0);
 pub struct MapUse {
     /// When it last read the map, or was told to.
     refreshed: Mono,
+    /// When it was last told to.
+    refused: Mono,
     /// When it last began a SCAN.
     scan_began: Mono,
 }
 
 impl MapUse {
     /// That of a new connection.
-    pub const NONE: Self = Self { refreshed: NEVER, scan_began: NEVER };
+    pub const NONE: Self = Self { refreshed: NEVER, refused: NEVER, scan_began: NEVER };
 }
 
 /// The connection that sends a command.
@@ -148,11 +150,15 @@ impl Maps {
         let is_recent = |change: &Mono| now < change.plus_millis(RECENT_MS);
         let lost = self.lost.last().map(|(_, at)| *at).filter(|at| begins_scan && is_recent(at));
         let changed = self.widened.max(lost.unwrap_or(NEVER));
-        let mut refreshed = caller.map_use.refreshed;
+        let MapUse { mut refreshed, refused: was_refused, .. } = *caller.map_use;
         let is_admitted = self.hosts.with(&caller, now, |host| {
             let is_outdated = if caller.library.starts_with(REFRESHING_LIBRARY) {
                 false
             } else if refreshed != NEVER {
+                if host.refused == Some(was_refused) {
+                    // The client has kept its connection, so a new one would be that of another client.
+                    (host.refused, host.retries_until) = (None, NEVER);
+                }
                 refreshed < changed
             } else if !caller.library.is_empty() && caller.connected < changed {
                 true
@@ -170,7 +176,9 @@ impl Maps {
             !is_outdated
         });
         caller.map_use.refreshed = refreshed;
-        if is_admitted && begins_scan {
+        if !is_admitted {
+            caller.map_use.refused = now;
+        } else if begins_scan {
             caller.map_use.scan_began = now;
         }
         is_admitted

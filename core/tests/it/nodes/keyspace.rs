@@ -112,6 +112,15 @@ fn a_client_that_may_lack_a_primary_is_told_to_refresh_its_map() {
     };
     let asked = ["CLUSTER SLOTS", "DBSIZE", "CLUSTER SLOTS", "DBSIZE", "DBSIZE"];
     assert_eq!(asked.map(&mut ask), [false, true, false, false, true]);
+
+    // A retry on the same connection leaves nothing for another client.
+    cluster.run_until(3_000, |_| false);
+    let [keeps, other] = [(); 2].map(|()| connect_library(&mut cluster, 0, "reconnects"));
+    let asked = [(keeps, "DBSIZE"), (keeps, "CLUSTER SLOTS"), (keeps, "DBSIZE"), (other, "DBSIZE")];
+    assert_eq!(
+        asked.map(|(client, line)| is_refused(&mut cluster, client, line)),
+        [true, false, false, true]
+    );
 }
 
 #[test]
