@@ -134,7 +134,7 @@ impl Machine for Served {
             self.tell();
         }
         self.tell_damages();
-        for line in self.core.owner_mut().take_remarks() {
+        for line in self.core.owner_mut().take_remarks().into_iter().chain(self.core.take_claim_warning()) {
             warn!(target: NODE, "{line}");
         }
         for line in self.core.take_told().into_iter().chain(self.core.owner_mut().take_decisions()) {

@@ -48,6 +48,11 @@ impl Shutdown {
 }
 
 impl<O: Owner> Core<O> {
+    /// Takes the warning that another cluster claims this node's address, so that it may have to stop.
+    pub fn take_claim_warning(&mut self) -> Option<String> {
+        self.cluster.peering.as_mut()?.links.take_claim_warning()
+    }
+
     /// Advances a stop. Ends the core when the stop is complete, or when its disk has failed.
     pub(super) fn end_if_over(&mut self, outbox: &mut Outbox) {
         if let Some(why) = self.owner.poisoned() {

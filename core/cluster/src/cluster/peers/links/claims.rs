@@ -31,6 +31,7 @@ const WARNING_MS: u64 = 60_000;
 pub(super) struct Claims {
     /// The cluster and the time of each caller's last claim, by its id.
     callers: BTreeMap<u64, (Option<String>, Mono)>,
+    warning: Option<String>,
     next_warning: Mono,
 }
 
@@ -49,6 +50,11 @@ impl Claims {
 }
 
 impl Links {
+    /// Takes the warning that another cluster claims this node's address.
+    pub const fn take_claim_warning(&mut self) -> Option<String> {
+        self.claims.warning.take()
+    }
+
     /// Notes where members were before this node started.
     pub(super) fn remember_members(&mut self, members: &BTreeMap<Endpoint, u64>) {
         self.peers.iter_mut().for_each(|peer| peer.remembered = members.get(&peer.address).copied());
@@ -83,7 +89,7 @@ impl Links {
             ));
         } else if now >= self.claims.next_warning {
             self.claims.next_warning = now.plus_millis(WARNING_MS);
-            self.told.push(format!(
+            self.claims.warning = Some(format!(
                 "node {node:012x} at {other}, a member of another cluster ({cluster}), knows its member {expected:012x} at \
                  the address of this node. If this node has lost its data directory, it now serves a second cluster: \
                  stop it, and put the directory back or replace it. Otherwise stop that node"
