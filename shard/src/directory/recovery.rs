@@ -31,6 +31,8 @@
 //! it. A new node could then replay the old configurations from the start of the log, and no valid
 //! membership change leads to them.
 
+#[cfg(feature = "harness")]
+mod digests;
 mod forecast;
 mod owners;
 mod replica;
@@ -41,6 +43,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
+#[cfg(feature = "harness")]
+pub use digests::digests;
 pub(crate) use forecast::fits_ranges;
 use forecast::{Course, Forecast};
 use owners::Assignment;

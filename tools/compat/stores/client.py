@@ -52,7 +52,7 @@ class Client:
         )
         self.socket.sendall(text.encode("latin-1"))
 
-    def receive(self) -> Any:
+    def receive(self, may_fail: bool = False) -> Any:
         line = self.replies.readline().decode("latin-1")
         kind, rest = line[:1], line[1:-2]
         if kind == "+":
@@ -62,18 +62,20 @@ class Client:
         if kind == "$":
             return None if rest == "-1" else self.replies.read(int(rest) + 2)[:-2].decode("latin-1")
         if kind == "*":
-            return [self.receive() for _ in range(int(rest))]
+            return None if rest == "-1" else [self.receive(may_fail) for _ in range(int(rest))]
+        if kind == "-" and may_fail:
+            return None
         raise ReplyError(line)
 
-    def pipeline(self, lines: str) -> None:
+    def pipeline(self, lines: str, may_fail: bool = False) -> None:
         """Runs one command a line, without recording. Few log syncs keep the archives small."""
         commands = [shlex.split(line) for line in lines.split("\n") if line.strip()]
         self.send(*commands)
         for command in commands:
             try:
-                self.receive()
+                self.receive(may_fail)
             except ReplyError as error:
-                raise ReplyError(f"{command[:8]}: {error}") from None
+                raise ReplyError(f"{command[:8]!s:.300}: {error}") from None
 
     def record(self, step: Step, reply: Any) -> Any:
         self.steps.append(step | {"reply": reply})

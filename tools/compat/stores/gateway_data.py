@@ -17,6 +17,14 @@ from redis_data import FAR, PLACES
 QUEUES = ("", ".fifo", "-dead")
 # Objects above 8 KiB are files. A file has frames of 64 KiB.
 OBJECT_BYTES = {"table": 66_000, "mixed": 8_200, "log": 8_200}
+TAGS = "<Tagging><TagSet><Tag><Key>key</Key><Value>value</Value></Tag></TagSet></Tagging>"
+BUCKET_SETTINGS = {
+    "tagging": TAGS,
+    "cors": "<CORSConfiguration><CORSRule><AllowedOrigin>https://example.com</AllowedOrigin>"
+    "<AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>",
+    "lifecycle": "<LifecycleConfiguration><Rule><ID>rule</ID><Filter><Prefix>absent/</Prefix></Filter>"
+    "<Status>Enabled</Status><Expiration><Days>30</Days></Expiration></Rule></LifecycleConfiguration>",
+}
 
 
 def text(name: str, size: int) -> str:
@@ -25,6 +33,10 @@ def text(name: str, size: int) -> str:
 
 def queue_url(name: str) -> str:
     return f"http://127.0.0.1/000000000000/{name}"
+
+
+def table_arn(name: str) -> str:
+    return f"arn:aws:dynamodb:local:000000000000:table/{name}"
 
 
 def item_key(number: int) -> dict[str, Any]:
@@ -68,6 +80,7 @@ def create_table(client: Client, name: str) -> None:
         LocalSecondaryIndexes=[index("local", "id", "ALL")],
         GlobalSecondaryIndexes=[index("global", "colour", "KEYS_ONLY")],
     )
+    client.dynamodb("TagResource", ResourceArn=table_arn(name), Tags=[{"Key": "place", "Value": name}])
     expiry = {"Enabled": True, "AttributeName": "expires"}
     client.dynamodb("UpdateTimeToLive", TableName=name, TimeToLiveSpecification=expiry)
     client.dynamodb(
@@ -82,6 +95,11 @@ def create_bucket(client: Client, name: str) -> None:
     body = text(name, OBJECT_BYTES[name])
     checksum = base64.b64encode(zlib.crc32(body.encode()).to_bytes(4, "big")).decode()
     client.s3("PUT", f"/{name}/old/file", body, x_amz_checksum_crc32=checksum)
+    client.s3("PUT", f"/{name}/old/file?tagging", TAGS)
+    # A bucket with lifecycle rules refuses uploads while the clock is behind, so this one stays empty.
+    client.s3("PUT", f"/{name}-settings")
+    for setting, document in BUCKET_SETTINGS.items():
+        client.s3("PUT", f"/{name}-settings?{setting}", document, status=204 if setting == "tagging" else 200)
 
 
 def send_messages(client: Client, name: str, numbers: range) -> None:
@@ -145,14 +163,11 @@ def split_first_route(client: Client) -> None:
     )
 
 
-def write_tables(client: Client, has_large_object: bool) -> None:
+def write_tables(client: Client) -> None:
     create(client, "table")
     modify(client, "table")
     create(client, "mixed")
     split_first_route(client)
-    if has_large_object:
-        # Files are copied and backed up in chunks of 1 MiB.
-        client.s3("PUT", "/table/old/large", text("large", 1_050_000))
 
 
 def write_log(client: Client) -> None:
@@ -167,14 +182,19 @@ def read(client: Client) -> None:
     for table in client.dynamodb("ListTables")["TableNames"]:
         for action in ("DescribeTable", "DescribeTimeToLive", "Scan"):
             client.dynamodb(action, TableName=table)
+        client.dynamodb("ListTagsOfResource", ResourceArn=table_arn(table))
         client.dynamodb("GetItem", TableName=table, Key=item_key(1))
         for index, key, value in (("local", "id", "user-1"), ("global", "colour", "red")):
             client.dynamodb("Scan", TableName=table, IndexName=index)
             condition = {key: {"ComparisonOperator": "EQ", "AttributeValueList": [{"S": value}]}}
             client.dynamodb("Query", TableName=table, IndexName=index, KeyConditions=condition)
 
-    for bucket in re.findall("<Name>(.*?)<", client.s3("GET", "/")["body"]):
+    client.s3("GET", "/")
+    for bucket in PLACES:
         client.s3("GET", f"/{bucket}?acl")
+        for setting in BUCKET_SETTINGS:
+            client.s3("GET", f"/{bucket}-settings?{setting}")
+        client.s3("GET", f"/{bucket}/old/file?tagging")
         client.s3("GET", f"/{bucket}/old/file", status=206, range="bytes=-600")
         client.s3("GET", f"/{bucket}/old/deleted", status=404)
         # A list shows modification times, so it leaves out the objects that the tests write.

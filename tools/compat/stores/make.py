@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Writes test stores with release 0.2 or later, kills it with SIGKILL, and archives them.
+"""Writes test stores with release 0.3 or later, kills it with SIGKILL, and archives them.
 
     tools/compat/stores/make.py BIN_DIR COMMIT [KIND...]
 
@@ -18,27 +18,36 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import contents
 import gateway_data
 import redis_data
 import transactions
 from client import Client, Step
-from nodes import Nodes
+from nodes import DISKS, Nodes, relocate
 
 OUTPUT = Path(__file__).resolve().parents[2] / "testdata/compat/stores"
+# The directory in which an archive with several disks claims to be.
+ARCHIVED_ROOT = Path("/store")
 
 
 @dataclass
 class Shape:
     nodes: int
     cores: int
-    # Whether the primary has logged the commit of the interrupted transaction.
-    is_committed: bool
+    # What the kill interrupts: a "staged" or an "undecided" transaction, or a "copy" in steps.
+    interrupted: str
+    has_backups: bool = False
+    # Encrypted data does not compress, so such a store has no large list.
+    is_encrypted: bool = False
+    has_disks: bool = False
 
 
+# One core logs a whole transaction at once, so a single node needs two.
 KINDS = {
-    "single": Shape(nodes=1, cores=2, is_committed=True),
-    "encrypted": Shape(nodes=1, cores=1, is_committed=False),
-    "cluster": Shape(nodes=3, cores=1, is_committed=False),
+    "single": Shape(nodes=1, cores=2, interrupted="staged", has_backups=True),
+    "encrypted": Shape(nodes=1, cores=2, interrupted="undecided", has_backups=True, is_encrypted=True),
+    "cluster": Shape(nodes=3, cores=1, interrupted="staged"),
+    "disks": Shape(nodes=1, cores=2, interrupted="copy", has_disks=True),
 }
 
 
@@ -59,12 +68,15 @@ def read_transaction(client: Client) -> None:
 
 
 def fill(nodes: Nodes, kind: str) -> None:
+    shape = KINDS[kind]
+    is_cluster = shape.nodes > 1
+
     def back_up() -> None:
-        if kind != "cluster":
+        if shape.has_backups:
             print(nodes.online("backup", "create", "--to", "backup", *nodes.key_flags()), end="")
 
     def split(slot: int) -> None:
-        if kind == "cluster":
+        if is_cluster or shape.has_disks:
             nodes.online("range", "split", str(slot))
 
     # The scheduler would merge the small ranges again.
@@ -73,7 +85,11 @@ def fill(nodes: Nodes, kind: str) -> None:
     redis_data.write_flushed_away(client)
     nodes.flush()
     redis_data.write_tables(client)
-    gateway_data.write_tables(client, has_large_object=kind == "single")
+    gateway_data.write_tables(client)
+    if not shape.is_encrypted:
+        redis_data.write_large_list(client)
+    if is_cluster:
+        redis_data.write_users(client, "table")
     split(6000)
     # The memtable flushes that FLUSHDB causes must end first.
     time.sleep(5)
@@ -84,46 +100,48 @@ def fill(nodes: Nodes, kind: str) -> None:
     back_up()
     redis_data.write_log(client)
     gateway_data.write_log(client)
+    if kind == "single":
+        redis_data.copy_large_list(client)
+    if is_cluster:
+        redis_data.write_users(client, "log")
     back_up()
-
-
-def check_placement(nodes: Nodes) -> None:
-    """Checks that the killed nodes hold the data where its names say, and in both forms."""
-    require(transactions.is_prepared_in_tables(nodes), "no transaction is prepared in the tables")
-    for node in nodes.names:
-        rows = "\n".join(row["key"] for row in nodes.offline("table", "dump", node) if "key" in row)
-        require('"{log-' not in rows and '"log:' not in rows, f"{node} has flushed the end of its log")
-        require(any((nodes.root / node).glob("objects/*/*")), f"{node} has no object files")
-        require(any((nodes.root / node).glob("tree-*/*.blobs")), f"{node} has no blob files")
-        for name in redis_data.COLLECTIONS:
-            for form in redis_data.SIZES:
-                key = f'"{{table-{form}}}{name}"'
-                require(key in rows, f"{key} is in no table of {node}")
-                require((f"{key} generation" in rows) == (form == "rows"), f"{key} has the wrong form")
 
 
 def make(programs: Path, root: Path, kind: str) -> None:
     shape = KINDS[kind]
+    is_committed = shape.interrupted == "staged"
     nodes = Nodes(programs, root, shape.nodes, shape.cores)
-    if kind == "encrypted":
+    if shape.is_encrypted:
         nodes.pinionctl("key", "create", "keys")
+    if shape.has_disks:
+        for disk in (disk for disks in DISKS.values() for disk in disks):
+            (root / disk).mkdir()
     reads = (redis_data.read, gateway_data.read)
     answers: dict[str, Any] = {}
+    marker = None
     with nodes:
         fill(nodes, kind)
         answers["reads"] = record(nodes, *reads)
         ranges = json.loads(nodes.online("range", "list", "--json"))
         answers["ranges"] = [{key: it[key] for key in ("group", "first_slot", "last_slot")} for it in ranges]
-        marker = transactions.suspend_while_prepared(nodes, shape.is_committed)
-    answers["prepared"] = transactions.evidence(nodes, marker, shape.is_committed)
-    require(answers["prepared"], "the transaction went on before the kill: run the script again")
-    check_placement(nodes)
+        if shape.interrupted == "copy":
+            transactions.suspend_while_copying(nodes)
+        else:
+            marker = transactions.suspend_while_prepared(nodes, is_committed)
+    if marker:
+        answers["prepared"] = transactions.evidence(nodes, marker, is_committed)
+    is_interrupted = answers["prepared"] if marker else transactions.has_unfinished_copy(nodes)
+    require(is_interrupted, "the transaction went on before the kill: run the script again")
+    require(transactions.is_prepared_in_tables(nodes), "no transaction is prepared in the tables")
+    faults = [f"{node}: {fault}" for node in nodes.names for fault in contents.faults(nodes, node, kind)]
+    require(not faults, "\n".join(faults))
 
     copy = nodes.copy()
     with copy:
         for before, after in zip(answers["reads"], record(copy, *reads), strict=True):
             require(before == after, f"the release changes an answer after the kill:\n{before}\n{after}")
-        transactions.check_outcome(copy, shape.is_committed)
+        if marker:
+            transactions.check_outcome(copy, is_committed)
         answers["transaction"] = record(copy, read_transaction, transactions.write_after_upgrade)
         answers["writes"] = record(copy, redis_data.write_after_upgrade, gateway_data.write_after_upgrade)
         answers["reads_after_writes"] = record(copy, *reads, gateway_data.read_new_objects)
@@ -136,6 +154,7 @@ def pack(root: Path, archive: Path) -> None:
     for path in root.glob("node-*/log-*/*"):
         if path.stat().st_size:
             subprocess.run(["fallocate", "--dig-holes", path], check=True)
+    relocate(root, root, ARCHIVED_ROOT)
     flags = [
         "--sparse",
         "--sort=name",
@@ -155,7 +174,7 @@ def main() -> None:
     programs, commit, *kinds = sys.argv[1:]
     for kind in kinds or KINDS:
         with tempfile.TemporaryDirectory(prefix="pinion-stores.") as scratch:
-            root = Path(scratch) / kind
+            root = Path(scratch).resolve() / kind
             root.mkdir()
             make(Path(programs).resolve(), root, kind)
             pack(root, OUTPUT / f"{commit}-{kind}.tar.zst")

@@ -1,5 +1,6 @@
 """Runs the programs of a release on loopback."""
 
+import itertools
 import json
 import os
 import signal
@@ -7,13 +8,34 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from client import Client, ReplyError
 
 GATEWAYS = ("dynamodb", "grpc", "s3", "sqs")
+# The further disks of a node, by setting. Each is a directory beside the data directory.
+DISKS = {"table-dirs": ("disk-1", "disk-2"), "wal-dirs": ("disk-3",)}
+# These are below the ephemeral ports, so no outgoing connection takes one before its node starts.
+PORTS = itertools.cycle(range(21_000, 22_000))
+
+
+def free_port() -> int:
+    for port in itertools.islice(PORTS, 1000):
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise OSError("no port from 21000 to 21999 is free")
+
+
+def relocate(root: Path, old: Path, new: Path) -> None:
+    """Rewrites the absolute paths with which the data directory and the disks in `root` name each other."""
+    for path in [*root.glob("node-*/VOLUMES"), *root.glob("disk-*/VOLUME")]:
+        path.write_text(path.read_text().replace(str(old), str(new)))
+    for link in [path for path in root.rglob("*") if path.is_symlink()]:
+        target = new / link.readlink().relative_to(old)
+        link.unlink()
+        link.symlink_to(target)
 
 
 def wait_for(what: str, condition: Callable[[], object]) -> None:
@@ -39,7 +61,7 @@ def earlier_clock() -> dict[str, str]:
 
 
 class Nodes:
-    """The nodes with data in `root/node-N`. They encrypt it if `root/keys` exists.
+    """The nodes with data in `root/node-N`. They encrypt it if `root/keys` exists, and use the `DISKS` that exist.
 
     They run inside a `with` block, and get SIGKILL at its end.
     """
@@ -48,12 +70,7 @@ class Nodes:
         self.programs, self.root, self.cores = programs, root, cores
         self.names = [f"node-{number + 1}" for number in range(count)]
         self.processes: list[subprocess.Popen[bytes]] = []
-        with ExitStack() as held:
-
-            def free_port() -> int:
-                return int(held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1])
-
-            self.ports = [{use: free_port() for use in ("redis", "peer", *GATEWAYS)} for _ in self.names]
+        self.ports = [{use: free_port() for use in ("redis", "peer", *GATEWAYS)} for _ in self.names]
 
     def key_flags(self) -> list[str]:
         return ["--encryption-key-file", "keys"] if (self.root / "keys").exists() else []
@@ -66,6 +83,9 @@ class Nodes:
                 flags = ["--data-dir", name, "--port", str(ports["redis"]), "--cores", cpus]
                 flags += ["--groups", "4", "--memory", "1GiB", "--log-level", "error", *self.key_flags()]
                 flags += [f"--{gateway}-port={ports[gateway]}" for gateway in GATEWAYS]
+                for setting, names in DISKS.items():
+                    if disks := [str(self.root / it) for it in names if (self.root / it).exists()]:
+                        flags += [f"--{setting}", ",".join(disks)]
                 if len(peers) > 1:
                     flags += ["--nodes", " ".join(peers), "--node", peer]
                 self.processes.append(
@@ -117,4 +137,5 @@ class Nodes:
         target = self.root.with_name("copy")
         subprocess.run(["rm", "-rf", target], check=True)
         subprocess.run(["cp", "-a", "--sparse=always", self.root, target], check=True)
+        relocate(target, self.root, target)
         return Nodes(self.programs, target, len(self.names), self.cores)

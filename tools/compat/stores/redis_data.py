@@ -5,6 +5,8 @@ tables that the log modifies. Every deadline has passed by then, or is over 200 
 """
 
 import hashlib
+import shlex
+import time
 
 from client import Client
 
@@ -16,6 +18,10 @@ SIZES = {"inline": 24, "rows": 300}
 COLLECTIONS = ("hash", "list", "set", "integers", "zset", "geo")
 # make.py keeps the keys of the interrupted transaction here.
 TRANSACTION_DATABASE = 9
+# This database has a list that is copied in steps, and its copies.
+COPY_DATABASE = 10
+# Members above 32 KiB are stored as a name and a tail. These share their first 32 KiB.
+LONG_MEMBERS = ["long" * 8192 + tail for tail in ("a", "b", "c")]
 
 
 def script(name: str) -> str:
@@ -50,7 +56,21 @@ def create(client: Client, place: str, form: str) -> None:
         COPY {k}hash {k}deleted
         COPY {k}list {k}replaced
         COPY {k}set {k}expired
+        JSON.SET {k}json $ '{{"text":"a\\u00e9","number":1.50,"flag":true,"list":[{each("{n},")}null]}}'
+        BF.RESERVE {k}bloom 0.01 {size // 3} EXPANSION 2
+        BF.MADD {k}bloom {each("{n}")}
     """)
+    if form == "rows":
+        client.pipeline(f"""
+            SET {k}whole "{each("some-text-{n:04}")}"
+            SADD {k}integers-16 1 2
+            SADD {k}integers-32 1 70000
+            SADD {k}integers-64 1 5000000000
+            PFADD {k}hll {each("dense-{n}", 1000)}
+            HSET {k}long-hash {LONG_MEMBERS[0]} 1
+            SADD {k}long-set {LONG_MEMBERS[0]} short
+            ZADD {k}long-zset 1 {LONG_MEMBERS[1]} 1 short
+        """)
     client.pipeline("\n".join(f"XADD {k}stream {n + 1}-1 field {n}" for n in range(min(size, 130))))
     client.pipeline(f"""
         XGROUP CREATE {k}stream readers 0
@@ -170,8 +190,124 @@ def modify(client: Client, place: str, form: str) -> None:
         EXEC
         EVAL "return redis.call('RPUSH', KEYS[1], redis.call('TIME')[2])" 1 {k}list
     """)
-    for name in ("string", "zset", "stream"):
+    client.pipeline(f"""
+        MSETEX 2 {k}compared old {k}compared-deleted old EX {LONG}
+        SET {k}compared new IFEQ old KEEPTTL
+        DELEX {k}compared IFEQ old
+        DELIFEQ {k}compared-deleted old
+        HGETDEL {k}hash FIELDS 1 f20
+        HGETEX {k}fields EX {LONG} FIELDS 1 f20
+        HSETEX {k}fields EX {LONG} FIELDS 1 f21 changed
+        XDELEX {k}stream DELREF IDS 1 10-1
+        XACKDEL {k}stream readers IDS 1 11-1
+
+        JSON.SET {k}json $.object '{{"a":1,"b":[1],"c":"text"}}'
+        JSON.MSET {k}json $.object.a 2 {k}json-scalar $ 7
+        JSON.MERGE {k}json $.object '{{"c":null,"d":{{"e":1}}}}'
+        JSON.NUMINCRBY {k}json $.object.a 40
+        JSON.NUMMULTBY {k}json $.number 3
+        JSON.STRAPPEND {k}json $.text '"+tail"'
+        JSON.TOGGLE {k}json $.flag
+        JSON.ARRAPPEND {k}json $.list '"last"'
+        JSON.ARRINSERT {k}json $.list 1 '"second"'
+        JSON.ARRPOP {k}json $.list 2
+        JSON.ARRTRIM {k}json $.list 1 -1
+        JSON.DEL {k}json '$.list[?(@>20 && @<23)]'
+        JSON.CLEAR {k}json $.object.b
+        BF.ADD {k}bloom added
+        BF.ADD {k}bloom-default added
+        BF.INSERT {k}bloom-fixed CAPACITY 50 NONSCALING ITEMS a b
+    """)
+    if form == "rows":
+        client.pipeline(f"""
+            SETBIT {k}sparse 3000000 1
+            SETRANGE {k}sparse 2040 across-two-pieces
+            HINCRBY {k}long-hash {LONG_MEMBERS[0]} 1
+            SMOVE {k}long-set {k}long-set-moved {LONG_MEMBERS[0]}
+            ZADD {k}long-zset 1 {LONG_MEMBERS[0]}
+        """)
+    for name in ("string", "zset", "stream", "json", "bloom"):
         client.redis("RESTORE", f"{k}{name}-restored", "0", client.redis("DUMP", k + name))
+
+
+def write_disputed(client: Client, place: str) -> None:
+    """Runs commands whose results differ between releases. A replay must give those of this release."""
+    k = f"{{{place}-disputed}}"
+    for form in ("plain", "multi", "script"):
+        d = f"{k}{form}-"
+        client.pipeline(f"""
+            JSON.SET {d}large $ '{{"a":9223372036854775807,"b":18446744073709551615,"c":-9223372036854775808}}'
+            JSON.SET {d}nested $ '{{"a":{{"a":{{"x":1}},"y":2}}}}'
+            JSON.SET {d}wildcard $ '{{"u":[{{"id":1}},{{"id":2,"new":0}}]}}'
+            JSON.SET {d}last-member $ '{{"only":1}}'
+            JSON.SET {d}last-element $ '[1]'
+            JSON.SET {d}paths $ '{{"a":1,"b":2,"c":3,"d":4,"list":[1,2,3],"flags":[false,true],"float":1e2}}'
+            JSON.SET {d}first $ '{{"a":1}}'
+            JSON.SET {d}second $ '{{"a":1}}'
+        """)
+        for line in f"""JSON.NUMINCRBY {d}large $.a 1
+            JSON.NUMINCRBY {d}large $.b 1
+            JSON.NUMMULTBY {d}large $.c 2
+            JSON.MERGE {d}nested $..a {{"x":null,"z":3}}
+            JSON.MERGE {d}nested $.added {{"kept":1,"null":null}}
+            JSON.MERGE {d}merged $ {{"kept":1,"null":null,"inner":{{"null":null}}}}
+            JSON.SET {d}wildcard $.u[*].new 7
+            JSON.DEL {d}last-member $.only
+            JSON.DEL {d}last-element $[0]
+            JSON.DEL {d}paths $.a
+            JSON.MERGE {d}paths $ {{"b":null}}
+            JSON.NUMINCRBY {d}paths $.list[-9] 10
+            JSON.NUMINCRBY {d}paths $.list[0,0] 1
+            JSON.NUMMULTBY {d}paths $.float 1e15
+            JSON.TOGGLE {d}paths $.flags[?(@>false)]
+            JSON.MSET {d}first $.a 2 {d}second $.absent.a 2 {d}second $.b 3""".splitlines():
+            command = shlex.join(line.split())
+            in_form = {
+                "plain": command,
+                "multi": f"MULTI\n{command}\nINCR {d}count\nEXEC",
+                "script": f"EVAL 'return redis.pcall(unpack(ARGV))' 1 {d}large {command}",
+            }
+            client.pipeline(in_form[form], may_fail=True)
+
+    client.pipeline(f"HSET {k}watched a 1 b 2\nHPEXPIRE {k}watched 20 FIELDS 1 a\nWATCH {k}watched")
+    time.sleep(0.025)
+    client.pipeline(f"MULTI\nSET {k}after-field-expiry committed\nEXEC")
+
+
+def write_large_list(client: Client) -> None:
+    """A job that needs more than 4 MiB logs its rows in steps."""
+    pushes = "\n".join(f"RPUSH {{large}}list {f'{n}.'.ljust(4000, '.')}" for n in range(1200))
+    client.pipeline(f"SELECT {COPY_DATABASE}\n{pushes}\nSELECT 0")
+
+
+def copy_large_list(client: Client) -> None:
+    client.pipeline(f"SELECT {COPY_DATABASE}\nCOPY {{large}}list {{large}}copy\nSELECT 0")
+
+
+def read_large_lists(client: Client) -> None:
+    client.redis("SELECT", str(COPY_DATABASE))
+    for key in client.redis("KEYS", "*", unordered=True):
+        for index in range(0, client.redis("LLEN", key), 199):
+            client.redis("LINDEX", key, str(index))
+    client.redis("SELECT", "0")
+
+
+def write_users(client: Client, place: str) -> None:
+    client.pipeline(f"""
+        ACL SETUSER {place} on >old >secret-{place} ~{place}:* &news +get +auth +acl|whoami
+        ACL SETUSER {place}-deleted on >secret
+        ACL SETUSER {place} <old
+        ACL DELUSER {place}-deleted
+    """)
+
+
+def read_users(client: Client) -> None:
+    for user in client.redis("ACL", "USERS", unordered=True):
+        if user != "default":
+            client.redis("ACL", "GETUSER", user)
+            client.redis("AUTH", user, f"secret-{user}")
+            client.redis("GET", f"{user}:renamed")
+            client.redis("AUTH", "default", "any")
 
 
 def write_across_groups(client: Client, place: str, first_database: int) -> None:
@@ -209,6 +345,7 @@ def write_tables(client: Client) -> None:
         modify(client, "table", form)
         create(client, "mixed", form)
     write_across_groups(client, "table", 2)
+    write_disputed(client, "table")
     client.pipeline("SELECT 4\nMSET flushed:1 value flushed:2 value\nFLUSHDB\nSET kept value\nSELECT 0")
     client.redis("FUNCTION", "LOAD", library("mixed", 1))
     client.redis("FUNCTION", "LOAD", library("deleted", 1))
@@ -224,6 +361,7 @@ def write_log(client: Client) -> None:
         modify(client, "mixed", form)
         create(client, "log", form)
         modify(client, "log", form)
+    write_disputed(client, "log")
     client.redis("EVAL", script("mixed"), "1", "absent")
     client.redis("FUNCTION", "LOAD", "REPLACE", library("mixed", 2))
     client.redis("FUNCTION", "DELETE", "deleted")
@@ -234,6 +372,10 @@ def read_key(client: Client, key: str) -> None:
     call = client.redis
     call("PEXPIRETIME", key)
     match call("TYPE", key):
+        case "string" if call("STRLEN", key) > 100_000:
+            call("BITCOUNT", key)
+            call("GETRANGE", key, "2000", "2100")
+            call("GETRANGE", key, "-100", "-1")
         case "string":
             call("GET", key)
         case "hash":
@@ -253,6 +395,11 @@ def read_key(client: Client, key: str) -> None:
             call("ZRANK", key, members[call("ZCARD", key) // 2])
         case "stream":
             call("XINFO", "STREAM", key, "FULL", "COUNT", "0")
+        case "ReJSON-RL":
+            call("JSON.GET", key)
+        case "MBbloom--":
+            call("BF.INFO", key)
+            call("BF.MEXISTS", key, "added", "a", "new", *map(str, range(0, 600, 7)))
         case other:
             raise ValueError(f"{key} has the unknown type {other}")
 
@@ -267,8 +414,10 @@ def read_database(client: Client, database: int) -> None:
 
 def read(client: Client) -> None:
     for database in range(16):
-        if database != TRANSACTION_DATABASE:
+        if database not in (TRANSACTION_DATABASE, COPY_DATABASE):
             read_database(client, database)
+    read_large_lists(client)
+    read_users(client)
     for name in (*PLACES, "flushed", "deleted", "new"):
         digest = hashlib.sha1(script(name).encode()).hexdigest()
         if client.redis("SCRIPT", "EXISTS", digest) == [1]:
@@ -298,8 +447,16 @@ def write_after_upgrade(client: Client) -> None:
             XGROUP DELCONSUMER {k}stream readers new
             HSET {k}deleted field new
             RENAME {k}renamed new:{k[1:-1]}
+            JSON.ARRAPPEND {k}json $.list "new"
+            JSON.NUMINCRBY {k}json $.object.a 1
+            BF.MADD {k}bloom 0 new
             DEL {k}set-union""".splitlines():
             client.redis(*line.split())
+    for k in (f"{{{place}-rows}}" for place in PLACES):
+        client.redis("SETRANGE", f"{k}sparse", "2050", "new")
+        client.redis("HINCRBY", f"{k}long-hash", LONG_MEMBERS[0], "1")
+        client.redis("SREM", f"{k}long-set-moved", LONG_MEMBERS[0])
+        client.redis("ZADD", f"{k}long-zset", "1", LONG_MEMBERS[2])
     client.redis("SWAPDB", "3", "5")
     client.redis("SCRIPT", "LOAD", script("new"))
     client.redis("FUNCTION", "LOAD", library("new", 1))

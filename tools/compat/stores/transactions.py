@@ -5,25 +5,25 @@ reads a copy of their logs to learn how far the transaction has come.
 """
 
 import random
-import select
+import re
 import signal
-import socket
 import time
 from dataclasses import dataclass
 from typing import Any
 
 from client import Client, ReplyError
 from nodes import Nodes, wait_for
-from redis_data import TRANSACTION_DATABASE
+from redis_data import COPY_DATABASE, TRANSACTION_DATABASE
 
 # Their slots are 3300 and 15495, which belong to the first and the last range.
 KEYS = ("{b}transaction", "{a}transaction")
 ATTEMPTS = 100
+MESSAGES = ("Prepare", "Stage", "Commit", "Decide", "Resolve", "Spill")
 
 
 @dataclass
 class Message:
-    """A Prepare, Commit or Resolve in the log of a node."""
+    """A message of a transaction in the log of a node."""
 
     name: str
     transaction: str
@@ -36,7 +36,7 @@ def messages(nodes: Nodes, node: str) -> list[Message]:
     found = []
     for entry in nodes.offline("log", "dump", "--values", node):
         for command in (command for batch in entry.get("batches") or [] for command in batch["commands"]):
-            if command["command"] in ("Prepare", "Commit", "Resolve"):
+            if command["command"] in MESSAGES:
                 transaction = " ".join(command["rest"].split()[:3])
                 found.append(
                     Message(command["command"], transaction, entry["group"], entry["index"], command["rest"])
@@ -82,19 +82,19 @@ def progress(nodes: Nodes, marker: str) -> dict[str, dict[str, Message]]:
         name: {
             node: it for node, log in logs.items() for it in log if it.name == name and it.transaction in ids
         }
-        for name in ("Prepare", "Commit", "Resolve")
+        for name in MESSAGES
     }
 
 
 def evidence(nodes: Nodes, marker: str, is_committed: bool) -> dict[str, Any] | None:
-    """Where the transaction is prepared, if no log resolves it and its outcome is certain."""
-    prepares, commits, resolves = progress(nodes, marker).values()
-    print(f"  {marker}: {len(prepares)} Prepare, {len(commits)} Commit, {len(resolves)} Resolve")
+    """Where the transaction is prepared, if no log decides it and its outcome is certain."""
+    found = progress(nodes, marker)
+    print(f"  {marker}:", ", ".join(f"{len(logs)} {name}" for name, logs in found.items()))
+    needed = ("Prepare", "Stage") if is_committed else ("Prepare",)
     majority = len(nodes.names) // 2 + 1
-    is_certain = len(commits) >= majority if is_committed else not commits
-    if len(prepares) < majority or resolves or not is_certain:
+    if not all(len(logs) >= majority if name in needed else not logs for name, logs in found.items()):
         return None
-    node, prepare = next(iter(prepares.items()))
+    node, prepare = next(iter(found["Prepare"].items()))
     return {"node": node, "group": prepare.group, "index": prepare.index, "is_committed": is_committed}
 
 
@@ -112,13 +112,12 @@ def reset(client: Client) -> float:
     return time.monotonic() - begun
 
 
-def has_exec_reply(client: Client) -> bool:
-    is_readable = bool(select.select([client.socket], [], [], 0)[0])
-    return is_readable and b"*" in client.socket.recv(1024, socket.MSG_PEEK)
-
-
 def suspend_while_prepared(nodes: Nodes, is_committed: bool) -> str:
-    """Returns with all nodes suspended. The result is the marker of the transaction."""
+    """Returns with all nodes suspended. The result is the marker of the transaction.
+
+    A transaction that `is_committed` is staged: all its records of a parallel commit are logged.
+    The other one swaps two empty databases. It therefore takes two rounds, and lacks its Commit.
+    """
     for attempt in range(ATTEMPTS):
         client, marker = connect(nodes), f"attempt-{attempt}"
         latency = min(reset(client) for _ in range(3))
@@ -126,12 +125,13 @@ def suspend_while_prepared(nodes: Nodes, is_committed: bool) -> str:
         writes = [
             words for key in KEYS for words in (["APPEND", key, "+after"], ["SADD", f"{key}:{marker}", "m"])
         ]
+        writes += [] if is_committed else [["SWAPDB", "11", "12"]]
         client.send(["MULTI"], *writes, ["EXEC"])
         time.sleep(random.uniform(0, latency))
         nodes.signal(signal.SIGSTOP)
         # The kernel completes the disk writes that were submitted.
         time.sleep(0.2)
-        if not has_exec_reply(client) and evidence(nodes.copy(), marker, is_committed):
+        if evidence(nodes.copy(), marker, is_committed):
             return marker
         nodes.signal(signal.SIGCONT)
         try:
@@ -141,6 +141,26 @@ def suspend_while_prepared(nodes: Nodes, is_committed: bool) -> str:
             print(f"  {marker}: {error}")
         wait_for("the locks", lambda: connect(nodes).redis("MGET", *KEYS))
     raise TimeoutError("no attempt met a prepared transaction")
+
+
+def suspend_while_copying(nodes: Nodes) -> None:
+    """Returns with all nodes suspended, after the first steps of a large copy."""
+    client, observer = nodes.client(), nodes.client()
+
+    def memtable_bytes() -> int:
+        return int(re.findall("\nmemtable_bytes:([0-9]+)", observer.redis("INFO"))[0])
+
+    goal = memtable_bytes() + (1 << 20)
+    client.redis("SELECT", str(COPY_DATABASE))
+    client.send(["COPY", "{large}list", "{large}copy"])
+    deadline = time.monotonic() + 60
+    while memtable_bytes() < goal and time.monotonic() < deadline:
+        pass
+    nodes.signal(signal.SIGSTOP)
+
+
+def has_unfinished_copy(nodes: Nodes) -> bool:
+    return "Spill" in {it.transaction: it.name for it in messages(nodes, "node-1")}.values()
 
 
 def check_outcome(nodes: Nodes, is_committed: bool) -> None:

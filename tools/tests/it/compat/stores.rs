@@ -15,7 +15,7 @@ use super::nodes::{self, Connection, WAIT_SECONDS};
 use crate::{built, oracle, tree};
 
 /// The releases that have archives.
-const RELEASES: [&str; 1] = ["0f5adf6"];
+pub const RELEASES: [&str; 1] = ["0f5adf6"];
 
 /// A value and the reply to PEXPIRETIME, by key.
 type Contents = BTreeMap<String, (Vec<u8>, i64)>;

@@ -123,7 +123,7 @@ fn released_grpc_definitions_remain() {
 
 /// The name of an archive of the last release.
 fn last_store(kind: &str) -> String {
-    let [.., release] = recorded::RELEASES;
+    let [.., (release, _)] = recorded::RELEASES;
     format!("{release}-{kind}")
 }
 

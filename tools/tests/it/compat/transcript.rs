@@ -65,7 +65,8 @@ pub fn difference(recorded: &Json, found: &Json) -> Option<String> {
         (Json::Array(recorded), Json::Array(found)) => {
             // XINFO of release 0.2 lacked this field of a consumer.
             let mut found = found.clone();
-            if found.get(4).is_some_and(|name| name == "active-time") {
+            let has_active_time = |fields: &[Json]| fields.get(4).is_some_and(|name| name == "active-time");
+            if has_active_time(&found) && !has_active_time(recorded) {
                 found.drain(4..6);
             }
             let mut pairs = recorded.iter().zip(&found).enumerate();

@@ -234,10 +234,14 @@ fn assert_rows(site: &Site, steps: usize, has_collections: bool) {
     }
 }
 
-/// The nodes keep their own users until an operator shares them.
-fn share_users(site: &Site) {
+/// The nodes of a cluster from before release 0.3 keep their own users until an operator shares them.
+fn share_users(site: &Site, were_shared: bool) {
     let has_user = |node| Connection::to(site, node).strings(&["ACL", "USERS"]).contains(&"app".to_owned());
     Connection::to(site, 0).call(&["ACL", "SETUSER", "app", "on", ">secret", "+get", "~*"]);
+    if were_shared {
+        let is_everywhere = || (0..NODES).all(has_user).then_some(()).ok_or("a node lacks it".to_owned());
+        return within(WAIT_SECONDS, is_everywhere).expect("the user is shared");
+    }
     assert!(has_user(0) && !has_user(1));
     let address = nodes::address(site, 0);
     let share = |more: &[&str]| {
@@ -276,6 +280,7 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
 
     let mut running = nodes::start_all(&old);
     let has_collections = knows(&old, 0, "HSET");
+    let shares_users = accepted(Connection::to(&old, 0).call_once(&["PINION", "USERS"])).is_ok();
     let work = || Ok(upgrade(&old, &new, &mut running, has_collections));
     let (steps, report) = under_load(&new, CLIENTS, 1, 0..NODES, work).expect("the history is linearizable");
     println!("{report}");
@@ -289,7 +294,7 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
     }
 
     assert_empty_trees_go(&new);
-    share_users(&new);
+    share_users(&new, shares_users);
 
     drop(running);
     let mut outdated = old.start(0, &[]).expect("the released program runs");
