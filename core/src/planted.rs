@@ -40,7 +40,6 @@
 //! | `retry-repeats-all-replies` | a retry also fetches the replies that have arrived |
 //! | `read-overtakes-returned-write` | a read is sent again although the write before it runs as a job |
 //! | `waiting-read-counts-as-long` | a few reads of a locked key hold back all new connections |
-//! | `watch-shares-batch` | a returned WATCH takes an earlier write of its connection for a later one |
 //! | `shipped-pipeline-refused` | a full coordinator refuses a script in the middle of a pipeline |
 //! | `stuck-reads-block-others` | a few unanswered reads keep new connections and readers of long values waiting |
 //! | `silent-group-holds-locks` | transactions keep other keys locked while they wait for an unavailable group |

@@ -10,7 +10,7 @@ use crate::tree::{files, root, text};
 
 /// How many promises each family has.
 const FAMILIES: [(char, u32); 8] =
-    [('T', 13), ('Q', 1), ('M', 9), ('L', 4), ('S', 9), ('D', 10), ('O', 11), ('B', 4)];
+    [('T', 15), ('Q', 1), ('M', 9), ('L', 4), ('S', 9), ('D', 10), ('O', 12), ('B', 4)];
 
 struct Row {
     id: String,

@@ -59,7 +59,7 @@ fn a_node_whose_tables_find_no_space_hands_over_and_says_why() {
     assert_ne!(cluster.node(1).expect("it runs").health(), Health::Good);
 }
 
-/// T6
+/// T6, T14
 #[test]
 fn a_lock_outlasts_a_change_of_the_oracle() {
     for nodes in [1, 3] {

@@ -162,7 +162,6 @@ fn bugs_of_lock_waits_are_caught() {
         ("lock-wait-delays-others", "other_clients_of_a_member_go_on"),
         ("scan-loses-its-place", "a_scan_keeps_its_place"),
         ("waiting-read-counts-as-long", "other_clients_of_a_single_node_go_on"),
-        ("watch-shares-batch", "other_clients_of_a_single_node_go_on"),
         ("read-overtakes-returned-write", "other_clients_of_a_member_go_on"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::lock_waits::{test}")]);

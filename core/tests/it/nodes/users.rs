@@ -49,7 +49,7 @@ impl Scene {
     }
 }
 
-/// O11
+/// O12
 #[test]
 fn a_deleted_user_is_gone_from_every_node() {
     let mut scene = scene(900);
@@ -67,7 +67,7 @@ fn a_deleted_user_is_gone_from_every_node() {
     assert_eq!(scene.ask(0, "AUTH secret, GET k"), "+OK v");
 }
 
-/// O10, O11
+/// O10, O12
 #[test]
 fn an_isolated_node_serves_no_data_after_a_revocation() {
     for is_leader in [true, false] {
@@ -93,7 +93,7 @@ fn an_isolated_node_serves_no_data_after_a_revocation() {
     }
 }
 
-/// O11
+/// O12
 #[test]
 fn an_isolated_node_runs_no_admin_command_of_a_user_that_may_be_deleted() {
     let mut scene = scene(908);
@@ -113,7 +113,7 @@ fn an_isolated_node_runs_no_admin_command_of_a_user_that_may_be_deleted() {
     assert_eq!(scene.ask(2, "CONFIG SET timeout 0"), "+OK", "the node's own settings admit the default user");
 }
 
-/// O11
+/// O12
 #[test]
 fn a_blocked_client_on_another_node_takes_nothing_after_a_revocation() {
     let mut scene = scene(909);
@@ -146,7 +146,7 @@ fn elections_do_not_prolong_the_wait_for_an_isolated_node() {
     assert!((ACCOUNT_LEASE_MS..ACCOUNT_LEASE_MS + 1_500).contains(&millis), "{millis} ms");
 }
 
-/// O11
+/// O12
 #[test]
 fn a_login_with_a_revoked_password_gets_no_data() {
     let mut scene = scene(902);
@@ -159,7 +159,7 @@ fn a_login_with_a_revoked_password_gets_no_data() {
     assert!(scene.say(earlier, "GET k").ends_with('v'), "as in Redis, a new password ends no connection");
 }
 
-/// O11
+/// O12
 #[test]
 fn a_deleted_user_cannot_create_itself_again() {
     let mut scene = scene(906);
@@ -173,7 +173,7 @@ fn a_deleted_user_cannot_create_itself_again() {
     assert_eq!(scene.ask(0, "ACL USERS"), "*1 default");
 }
 
-/// O11
+/// O12
 #[test]
 fn a_deleted_user_cannot_log_in_after_a_power_cut() {
     let mut scene = scene(903);
@@ -188,7 +188,7 @@ fn a_deleted_user_cannot_log_in_after_a_power_cut() {
     }
 }
 
-/// O11
+/// O12
 #[test]
 fn files_change_only_what_an_operator_has_edited() {
     let mut scene = scene(904);

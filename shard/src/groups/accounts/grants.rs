@@ -65,7 +65,7 @@ impl Grants {
 mod tests {
     use super::*;
 
-    /// O11: the node is behind, so this leader grants it nothing.
+    /// O12: the node is behind, so this leader grants it nothing.
     #[test]
     fn a_lease_of_an_earlier_leader_covers_the_version_that_its_node_reports() {
         let mut grants = Grants::new(Term(2), [NodeId(1)].into_iter(), (9, Mono(0)), Mono(0));
@@ -76,7 +76,7 @@ mod tests {
         assert_eq!(grants.oldest_in_use(Mono(0).plus_millis(ACCOUNT_LEASE_MS)), None);
     }
 
-    /// O11
+    /// O12
     #[test]
     fn leases_on_older_versions_end_one_lease_after_the_commit_of_the_newest() {
         let at = |millis| Mono(0).plus_millis(millis);

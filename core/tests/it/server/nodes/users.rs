@@ -53,7 +53,7 @@ fn knows_key(server: &Server, id: &str) -> bool {
     text.contains("does not match")
 }
 
-/// O11
+/// O12
 #[test]
 fn a_new_cluster_shares_its_users_and_follows_edits_of_its_files() {
     let Some(cpus) = cpus(1) else { return };
@@ -99,7 +99,7 @@ fn a_new_cluster_shares_its_users_and_follows_edits_of_its_files() {
     assert!(!scratches[1].path().join("data/LOAD_USERS").exists());
 }
 
-/// O11
+/// O12
 #[test]
 fn a_reload_applies_an_old_line_and_a_restart_with_an_old_file_grants_and_deletes_nothing() {
     const READER: &str = "user app on >secret ~* +@read\n";
@@ -136,7 +136,7 @@ fn a_reload_applies_an_old_line_and_a_restart_with_an_old_file_grants_and_delete
     }
 }
 
-/// O11
+/// O12
 #[test]
 fn a_node_requires_its_own_password_if_the_cluster_has_none() {
     let Some(cpus) = cpus(1) else { return };

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use pinion_command::command::{CommandId, Label};
 use pinion_host::ConnId;
 use pinion_shard::operation::OperationBuf;
 use pinion_shard::{Displaced, Keyspace, Reply, ReplyError};
@@ -18,7 +17,6 @@ use crate::connection::conn::Way;
 
 /// A read of many pages begins again after this pause, in milliseconds.
 const PAUSE_MS: u64 = 5;
-const WATCH: CommandId = CommandId::named("watch").expect("it is in the table");
 
 /// What has to run again.
 pub(crate) enum Rerun {
@@ -114,13 +112,6 @@ impl ReplyRouter {
         for place in connection.ring.awaited_places() {
             let parts = entries[count..].iter().take_while(|entry| entry.place == place).count();
             match entries.get_mut(count).filter(|_| parts > 0) {
-                // In one batch with earlier writes, a WATCH would take them for later ones.
-                _ if count > 0
-                    && connection.ring.label_of(place) == Some(Label::of_command(WATCH))
-                    && !planted::is("watch-shares-batch") =>
-                {
-                    break;
-                }
                 Some(Entry { rerun: Rerun::Job { .. }, .. }) => count += parts,
                 // Pages do not keep their order with jobs.
                 Some(Entry { not_before, .. }) if count == 0 => {
