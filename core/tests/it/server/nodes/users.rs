@@ -121,11 +121,11 @@ fn a_reload_applies_an_old_line_and_a_restart_with_an_old_file_grants_and_delete
         }
         eventually(|| servers.iter().all(|server| may_flush(server) == is_wide));
     }
-    for node in 0..3 {
-        servers[node].kill();
+    for (node, server) in servers.iter_mut().enumerate() {
+        server.kill();
         write(node, APP, "");
-        servers[node] = site.start(node);
-        servers[node].await_line("not in force: key NEWER, user app, user newer");
+        *server = site.start(node);
+        server.await_line("not in force: key NEWER, user app, user newer");
     }
     // A reload that only rotates the log finds no edit.
     hang_up(&servers[0]);
