@@ -144,9 +144,11 @@ fn each_client_gets_its_error_soon_after_the_timeout() {
     (1..3).for_each(|node| cluster.crash(node, Pattern::Nothing));
     let (mut clients, mut longest_ms) = (Vec::new(), 0);
     for _ in 0..300 {
-        let client = cluster.connect(0, 0);
-        send(&mut cluster, client, &format!("INCR {key}; GET {key}"));
-        clients.push((client, cluster.now(), 2));
+        for command in ["INCR", "GET"] {
+            let client = cluster.connect(0, 0);
+            send(&mut cluster, client, &format!("{command} {key}"));
+            clients.push((client, cluster.now(), 1));
+        }
         cluster.cut(0, 0, 100);
         cluster.run_until(100, |_| false);
         clients.retain_mut(|(client, sent_at, missing)| {

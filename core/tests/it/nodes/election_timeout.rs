@@ -66,7 +66,7 @@ fn the_timeout_survives_a_restart_of_all_nodes_and_does_not_delay_their_start() 
 /// L1: a leader that is cut off misses the lowering, and the others replace it before its own timeout.
 #[test]
 fn a_leader_with_an_outdated_timeout_serves_no_old_value() {
-    let mut cluster = spread(742);
+    let mut cluster = spread(745);
     set_timeout(&mut cluster, 0, Some(10_000));
     // Its reads need the time, so it must also lead the timestamp group.
     let stale = (0..3).find(|node| groups(&mut cluster, *node).leads(pinion_shard::CLOCK_GROUP).is_some());

@@ -61,7 +61,7 @@ fn crash_between_disk_operations(default: u64, groups: u32, request: &Request) {
     scene.cluster.crash(0, Pattern::Everything);
     let image = scene.cluster.disk_mut(0).expect("the node is down").image().clone();
     let mut phases = std::collections::BTreeSet::new();
-    for point in (0..).step_by(pinion_wal::seeds::size("PINION_CRASH_STRIDE", 11) as usize) {
+    for point in (0..).step_by(pinion_wal::seeds::size("PINION_CRASH_STRIDE", 9) as usize) {
         *scene.cluster.disk_mut(0).expect("the node is down") =
             SimDisk::from_image(image.clone(), point as u64, Faults::default());
         scene.cluster.restart(0);

@@ -42,7 +42,7 @@ fn logged_writes_are_answered_in_time_while_tables_cannot_be_written() {
         spoil_tables(&mut scene, Some((OpKind::Write, fault)));
         let (pipeline, begun) =
             (Vec::from_iter((0..400).map(|key| format!("EXPIRE {key} 1000"))), scene.cluster.now());
-        let replies = scene.ask(0, &pipeline.join(", "));
+        let replies = scene.ask(0, &format!("PINION ORDER RELAXED, {}", pipeline.join(", ")));
         assert!(replies.contains("-UNKNOWN"), "{fault:?}: {replies}");
         assert!(scene.cluster.now() < begun.plus_millis(4 * 3_000), "{fault:?}");
         assert_ne!(scene.cluster.node(0).expect("it runs").health(), Health::Good, "{fault:?}");

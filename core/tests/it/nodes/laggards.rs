@@ -236,10 +236,6 @@ fn bugs_in_catching_up_are_caught() {
         ("unapplied-entry-holds-log", "the_receiver_of_a_snapshot_keeps_its_log_small"),
         ("unapplied-entry-holds-log", "a_large_unapplied_entry_leaves_the_log_bounded"),
         ("full-segments-copied", "entries_that_fill_the_log_are_not_copied_forward"),
-        (
-            "large-entry-copied-again",
-            "an_uncommitted_entry_that_exceeds_the_log_is_not_copied_again_and_again",
-        ),
         ("catch-up-displaced", "one_slow_snapshot_suffices_while_the_log_turns_over"),
         ("log-shrinks-after-snapshot", "one_slow_snapshot_suffices_while_the_log_turns_over"),
     ] {

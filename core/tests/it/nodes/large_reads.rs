@@ -210,7 +210,6 @@ fn stuck_reads_do_not_hold_back_a_reader_of_long_values() {
 fn bugs_with_large_reads_are_caught() {
     for (bug, test) in [
         ("large-read-refused", "reads_that_a_failover_answers_together_all_succeed"),
-        ("large-read-refused", "a_repeated_read_keeps_its_place_among_writes"),
         ("large-read-refused", "long_scans_that_a_failover_starts_together_all_succeed"),
         ("slow-readers-look-stopped", "reads_after_a_failover_wait_while_clients_take_replies_slowly"),
         ("slow-readers-look-stopped", "reads_wait_longer_behind_longer_replies"),

@@ -45,6 +45,8 @@ pub fn slow_disk(cluster: &mut Cluster, node: usize, millis: u64) {
 /// Sends a command for each key ten times a second, for so long.
 fn load(cluster: &mut Cluster, client: ClusterClient, command: &str, keys: &[String], millis: u64) {
     let commands: Vec<u8> = keys.iter().flat_map(|key| words(&format!("{command} {key}"))).collect();
+    // In a transaction, each key would count once.
+    cluster.send(client, &words("PINION ORDER RELAXED"));
     let begun = cluster.now();
     for round in 1..=millis / 100 {
         cluster.send(client, &commands);

@@ -131,7 +131,7 @@ fn no_record_follows_one_whose_locks_have_ended() {
         let mut scene = single(736);
         scene.ask(0, "MSET @0 old @1 old");
         slow_disk(&mut scene.cluster, 0, 120);
-        scene.send(0, "SET {@0}other v, SET @1 v");
+        scene.send(0, "PINION ORDER RELAXED, SET {@0}other v, SET @1 v");
         wait(&mut scene, 5);
         let client = scene.send(0, &format!("MSET @0 {first} @1 {second}"));
         wait(&mut scene, 5);

@@ -100,7 +100,7 @@ fn long_copies(default: u64, fields: usize) -> Scene {
     let pairs = String::from_iter((0..fields).map(|number| format!(" {number} v")));
     assert_eq!(scene.ask(0, &format!("HSET @1{pairs}, HSET @2{pairs}")), format!(":{fields} :{fields}"));
     for node in 0..3 {
-        scene.cluster.node(node).unwrap().machines().for_each(|core| core.use_small_steps());
+        scene.cluster.node(node).expect("the node runs").machines().for_each(|core| core.use_small_steps());
         slow_disk(&mut scene.cluster, node, 60);
     }
     scene

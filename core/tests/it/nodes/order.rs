@@ -161,6 +161,27 @@ fn later_scripts_are_refused_after_a_failed_one_on_any_core() {
     }
 }
 
+/// A connection that many callers share always has a command waiting.
+#[test]
+fn a_connection_that_never_pauses_forgets_a_failed_write() {
+    let (mut cluster, client, near, (other, far)) = scene(709);
+    pipeline(&mut cluster, client, "CONFIG SET request-timeout 50");
+    (0..3).for_each(|node| cluster.cut(other, node, 600));
+    cluster.reset(other);
+    cluster.run_until(10, |_| false);
+    send(&mut cluster, client, &format!("SET {far} v"));
+    let mut received = Vec::new();
+    for _ in 0..150 {
+        // Each pause lasts longer than the time until the next commands come.
+        send(&mut cluster, client, &format!("INCR {near}; WAIT 5 30"));
+        cluster.cut(0, 0, 20);
+        cluster.run_until(20, |_| false);
+        received.extend(cluster.take_received(client).expect("its node runs"));
+    }
+    let text = String::from_utf8(received).expect("the replies are text");
+    assert!(text.starts_with('-') && text.contains("earlier write") && text.contains(":9\r\n"), "{text}");
+}
+
 /// Only the server can report an outage. The text of a script's own error means nothing.
 #[test]
 fn an_error_of_a_script_does_not_stop_its_pipeline() {

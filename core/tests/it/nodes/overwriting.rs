@@ -15,7 +15,10 @@ fn scene() -> Scene {
 #[test]
 fn a_pipelined_read_sees_the_version_between_two_writes() {
     let mut scene = scene();
-    assert_eq!(scene.ask(0, "SET k 1, GET k, INCR k, GET k, INCR k, GET k, INCR k"), "+OK 1 :2 2 :3 3 :4");
+    // BITFIELD reads or writes, so both can belong to one relaxed run.
+    let pairs = ["BITFIELD k INCRBY u8 0 1, BITFIELD k GET u8 0"; 3].join(", ");
+    let replies = scene.ask(0, &format!("PINION ORDER RELAXED, {pairs}, BITFIELD k INCRBY u8 0 1"));
+    assert_eq!(replies.replace(" *1", ""), "+OK :1 :1 :2 :2 :3 :3 :4");
 }
 
 #[test]

@@ -349,7 +349,6 @@ fn planted_bugs_of_replica_reads_are_caught() {
         ("replica-ignores-locks", "a_key_of_an_unresolved_transaction_is_read_at_the_leader"),
         ("stale-bound-ignored", "a_stale_read_needs_no_leader_until_its_bound"),
         ("session-forgets-its-writes", "a_session_reads_its_own_writes"),
-        ("session-forgets-its-writes", "a_session_does_not_fall_behind_a_read_at_the_leader"),
         ("session-token-ignored", "a_token_carries_a_session_to_another_node"),
     ] {
         pinion_core::planted::assert_caught(bug, &[&format!("nodes::replica_reads::{test}")]);

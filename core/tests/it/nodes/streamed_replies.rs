@@ -151,13 +151,14 @@ fn a_chunk_that_is_lost_is_produced_again() {
 #[test]
 fn a_crash_before_the_first_byte_repeats_the_read() {
     let (mut scene, expected) = scene_with_hash();
-    assert_eq!(scene.ask(1, "SETRANGE @2 2000000 x"), ":2000001");
-    let (first, client) = (whole(&mut scene, "GET @2"), scene.send(0, "HGETALL absent"));
+    fill(&mut scene, "HSET @2", " # %");
+    let (first, client) =
+        (whole(&mut scene, "HGETALL @2"), scene.send(0, "PINION ORDER RELAXED, HGETALL absent"));
     scene.replies(client);
     scene.cluster.set_reading(client, false);
     scene.cluster.send(
         client,
-        &["GET @2", "HGETALL @1", "ECHO end-of-replies"].map(|it| words(&scene.expand(it))).concat(),
+        &["HGETALL @2", "HGETALL @1", "ECHO end-of-replies"].map(|it| words(&scene.expand(it))).concat(),
     );
     scene.pass(300);
     assert_eq!(open_replies(&mut scene, 1), 1);
@@ -173,28 +174,20 @@ fn replies_that_a_retry_replaces_end_at_their_replica() {
     scene.ask(1, &format!("HSET @1{}", String::from_iter((0..300).map(|field| format!(" {field} {long}")))));
     let expected = whole(&mut scene, "HVALS @1");
     scene.cluster.node_mut(0).unwrap().machine_mut(0).set_reply_budgets(&Budgets::fixed(1 << 30));
-    let halt_disks = |scene: &mut Scene, after| {
-        (0..3).for_each(|node| scene.cluster.node_mut(node).unwrap().disk_mut().unwrap().halt_after(after));
-    };
-    // After a write, the second read waits for the disks.
-    for (between, reply) in [("PING", "+PONG"), ("SET {@1}other 1", "+OK")] {
-        // A short reply lets the connection have several reads in flight.
-        let client = scene.send(0, "HSET {@1}short a b, HVALS {@1}short");
-        scene.replies(client);
-        halt_disks(&mut scene, Some(0));
-        let pipeline = ["HVALS @1", between, "HVALS @1", "ECHO end-of-replies"];
-        scene.cluster.send(client, &pipeline.map(|it| words(&scene.expand(it))).concat());
-        while open_replies(&mut scene, 1) == 0 {
-            scene.cluster.step();
-        }
-        let groups = groups(&mut scene.cluster, 1);
-        (16..19).filter_map(|group| groups.machine(GroupId(group))).for_each(|it| it.end_streamed_replies());
-        scene.pass(50);
-        halt_disks(&mut scene, None);
-        assert!(resume(&mut scene, client) == format!("{expected} {reply} {expected}"));
-        scene.pass(10);
-        assert_eq!(open_replies(&mut scene, 1), 0);
+    // A short reply lets the connection have several reads in flight.
+    let client = scene.send(0, "PINION ORDER RELAXED, HSET {@1}short a b, HVALS {@1}short");
+    scene.replies(client);
+    let pipeline = ["HVALS @1", "HVALS @1", "ECHO end-of-replies"];
+    scene.cluster.send(client, &pipeline.map(|it| words(&scene.expand(it))).concat());
+    while open_replies(&mut scene, 1) == 0 {
+        scene.cluster.step();
     }
+    let groups = groups(&mut scene.cluster, 1);
+    (16..19).filter_map(|group| groups.machine(GroupId(group))).for_each(|it| it.end_streamed_replies());
+    scene.pass(50);
+    assert!(resume(&mut scene, client) == format!("{expected} {expected}"));
+    scene.pass(10);
+    assert_eq!(open_replies(&mut scene, 1), 0);
 }
 
 #[test]

@@ -226,7 +226,7 @@ fn check_memory_of_groups(counts: &[&str]) {
     let memory = format!("{GROUPS_MEMORY_MIB}MiB");
     for &groups in counts {
         let scratch = Scratch::new(&format!("groups-{groups}"));
-        let options = ["--cores", &cpus, "--memory", &memory, "--groups", groups];
+        let options = ["--cores", &cpus, "--memory", &memory, "--groups", groups, "--strict-order", "no"];
         let mut server = Server::start(&scratch, &options);
         std::thread::scope(|scope| {
             for seed in 0..4 {

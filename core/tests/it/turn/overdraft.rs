@@ -105,7 +105,7 @@ fn a_reply_from_several_groups_beyond_the_limit_gets_a_final_error() {
     assert!(reply.starts_with("-TOOLONG the reply would exceed 64 MiB"), "{reply:.80}");
 }
 
-/// The reads of another core are answered together, whatever their size.
+/// The reads of another core are on their way before the size of the first reply shows.
 #[test]
 fn a_pipeline_whose_replies_were_refused_succeeds_when_it_is_repeated() {
     const READS: usize = 48;
@@ -113,10 +113,10 @@ fn a_pipeline_whose_replies_were_refused_succeeds_when_it_is_repeated() {
     let client = connect_relaxed(&mut host, 1);
     expect(&mut host, client, &set("k"), "+OK\r\n");
     let pipeline = words("GET k").repeat(READS);
-    host.pause(0, 100);
-    assert!(exchange(&mut host, client, &pipeline).contains("-TRYAGAIN"));
-    expect(&mut host, client, &words("PING"), "+PONG\r\n");
-    host.pause(0, 100);
+    host.read_slowly(client);
+    exchange(&mut host, client, &pipeline);
+    host.set_reading(client, true);
+    assert!(exchange(&mut host, client, &words("PING")).contains("-TRYAGAIN"));
     assert_eq!(exchange(&mut host, client, &pipeline).len(), READS * bulk().len());
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Each core counts the keys of its own replicas, so INFO answers without a leader and without a
 //! majority. A core runs one count at a time, and all requests that waited for it share the result.
+//!
+//! A transaction is acknowledged before its groups apply it. So a count first waits for those that are prepared.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -9,6 +11,7 @@ use std::fmt::Write as _;
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::exchange::message;
 use pinion_host::{ConnId, Outbox};
+use pinion_shard::transaction::{Open, Standing, TransactionId};
 use pinion_shard::{CoreId, Counting, GroupId, KeyCount, KeyCounts};
 use pinion_wal::Mono;
 
@@ -16,6 +19,8 @@ use super::Context;
 
 /// A count that takes longer than this many milliseconds is answered by its estimate.
 const COUNT_MS_MAX: u64 = 250;
+/// A count waits for prepared transactions for at most this many milliseconds.
+const PREPARED_MS_MAX: u64 = 100;
 /// The words that an answer has for each database: its number, the keys, those with a TTL, and their mean TTL.
 const DATABASE_WORDS: usize = 4;
 
@@ -35,7 +40,16 @@ pub struct Question {
 #[derive(Default)]
 pub struct Counts {
     waiting: VecDeque<Question>,
+    next: Option<Next>,
     running: Option<Running>,
+}
+
+/// A count that waits for transactions.
+struct Next {
+    questions: Vec<Question>,
+    prepared: Vec<(GroupId, TransactionId)>,
+    looks_at: Mono,
+    deadline: Mono,
 }
 
 struct Running {
@@ -56,6 +70,7 @@ impl Counts {
             Some(Running { counting: Some(counting), deadline, .. }) if !counting.is_finished() => {
                 Some(*deadline)
             }
+            None if let Some(next) = &self.next => Some(next.looks_at),
             None if self.waiting.is_empty() => None,
             _ => Some(Mono(0)),
         }
@@ -99,11 +114,28 @@ impl<O: Owner> Context<'_, O> {
     }
 
     fn begin_count(&mut self) {
-        let Counts { waiting, running } = &mut self.state.counts;
-        let scope = waiting[0].scope.clone();
-        let (questions, others): (Vec<_>, Vec<_>) =
-            waiting.drain(..).partition(|question| question.scope == scope);
-        *waiting = others.into();
+        let (now, Counts { waiting, next, running }) = (self.clock.now.mono, &mut self.state.counts);
+        let open = self.owner.open_transactions().into_iter();
+        let is_prepared = |open: &Open| matches!(open.standing, Standing::Prepared { .. });
+        let prepared = Vec::from_iter(open.filter(is_prepared).map(|open| (open.group, open.id)));
+        let mut count = next.take().unwrap_or_else(|| {
+            let scope = waiting[0].scope.clone();
+            let (questions, others): (Vec<_>, Vec<_>) =
+                waiting.drain(..).partition(|question| question.scope == scope);
+            *waiting = others.into();
+            Next {
+                questions,
+                prepared: prepared.clone(),
+                looks_at: now,
+                deadline: now.plus_millis(PREPARED_MS_MAX),
+            }
+        });
+        count.prepared.retain(|earlier| prepared.contains(earlier));
+        if !count.prepared.is_empty() && now < count.deadline {
+            *next = Some(Next { looks_at: now.plus_millis(1), ..count });
+            return;
+        }
+        let (scope, questions) = (count.questions[0].scope.clone(), count.questions);
         let is_selected = |group: GroupId| {
             ranges_in(&scope).binary_search_by_key(&group.0, |range| u32::from_le_bytes(range[0])).is_ok()
         };

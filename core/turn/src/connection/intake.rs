@@ -163,6 +163,7 @@ fn take_in_held(server: &mut impl Server, conn: ConnId) {
         conns.router.counters.input_held_bytes -= consumed as u64;
         input.drain(..consumed);
         connection.arrivals.drain(consumed);
+        connection.order.note_parsed(consumed);
         if input.is_empty() && input.capacity() > INPUT_BYTES_KEPT {
             input = Vec::new();
         }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | input exceeds the core's [allowance](super::allowance) | `OVERLOADED`, and the connection closes |
 //! | the holder of the overdraft is silent while another client needs it | the same, for the holder |
+//! | commands that wait for earlier ones fill that allowance | `TRYAGAIN` for the writes of large pipelines |
 //! | a connection has sent a window of bytes and awaits a write | parsing stops until it is answered |
 //! | a request is refused before it has arrived whole | the rest is discarded before the close |
 
@@ -39,10 +40,33 @@ impl Connections {
 
     /// Whether the input and the transaction that a connection holds fit in memory.
     pub(super) fn has_room_for_input(&mut self, conn: ConnId) -> bool {
-        self.has_budget_for_input() || {
+        if self.has_budget_for_input() {
+            return true;
+        }
+        // Waiting commands leave soon, and must not cost another client its connection.
+        let incomplete_bytes = self.counted_input_bytes().saturating_sub(self.waiting_input_bytes());
+        self.intake.partial_commands.reach(incomplete_bytes) || {
             let own_bytes = self.router.conns.get(conn).map_or(0, Connection::input_bytes);
             self.intake.partial_commands.overdraw(conn, own_bytes + self.intake.parsed_bytes)
         }
+    }
+
+    /// The counted input of the connections whose next command waits.
+    #[cold]
+    fn waiting_input_bytes(&self) -> usize {
+        let borrower = self.intake.partial_commands.borrower().map(|(conn, _)| *conn);
+        let uncounted = [borrower, self.waiting_writer().map(|connection| connection.id)];
+        let waiting = self.router.conns.iter().filter(|it| it.stalled && !uncounted.contains(&Some(it.id)));
+        waiting.map(|connection| connection.input.len()).sum()
+    }
+
+    /// Whether the connection that is being parsed holds much input, while the waiting input of the others
+    /// takes half of the budget.
+    pub(crate) fn is_waiting_input_excessive(&self) -> bool {
+        let bytes_max = self.intake.partial_commands.lease().bytes_max() / 2;
+        self.intake.parsed_bytes > 4 * INPUT_FLOOR_BYTES
+            && self.counted_input_bytes() > bytes_max
+            && self.waiting_input_bytes() > bytes_max
     }
 
     /// Whether the input of all connections is within its budget.

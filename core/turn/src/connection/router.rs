@@ -618,7 +618,7 @@ impl ReplyRouter {
             let since_left = connection.ring.first_place().0.wrapping_sub(place.0) as usize;
             let label =
                 connection.ring.label_of(place).unwrap_or_else(|| left[left.len() - since_left].passed.label);
-            connection.note_outage(label);
+            connection.note_outage(label, place);
         }
         let expected_long = connection.asks_for_long();
         connection.newest_bytes = Some(newest_bytes.max(connection.expected_bytes_min));

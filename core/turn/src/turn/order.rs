@@ -29,7 +29,7 @@ use pinion_wal::planted;
 use super::Core;
 use super::retry::{Access, access_of};
 use crate::connection::Flow;
-use crate::connection::conn::order::{EARLIER_WRITE_FAILED, FailedWrites, Run, may_write};
+use crate::connection::conn::order::{EARLIER_WRITE_FAILED, Run, may_write};
 use crate::connection::conn::{Connection, Way};
 
 /// A pipeline returns to the plain path after this many commands that need no order. A bulk load that follows
@@ -45,6 +45,9 @@ const ROW_BYTES: usize = 256;
 const PAYLOAD_GROWTH: usize = 256;
 /// About the bytes that RESP adds to an argument.
 const FRAMING_BYTES: usize = 8;
+
+const TOO_MUCH_WAITING: CommandError<'static> =
+    CommandError::Text("TRYAGAIN the waiting commands of pipelines use up their memory: try again later");
 
 /// The job of a PUBLISH. It only holds the place of the message among the other jobs.
 struct Placeholder;
@@ -186,6 +189,9 @@ impl<O: Owner> Core<O> {
         let mut flow = None;
         if order.is_active() || !(connection.ring.is_empty() || order.continues(run)) {
             flow = self.join_pipeline(conn, command, run, action, request);
+            if flow == Some(Flow::Wait) && self.shed_write(conn, action) {
+                flow = Some(Flow::Next);
+            }
         } else if order.run == run {
             return None;
         }
@@ -246,6 +252,19 @@ impl<O: Owner> Core<O> {
         Some(Flow::Wait)
     }
 
+    /// Refuses a write instead of letting much input wait behind it, if waiting input is short of memory. The
+    /// later writes of the pipeline are then refused too, which frees it. Returns whether it did.
+    #[cold]
+    fn shed_write(&mut self, conn: ConnId, action: &Action<'_>) -> bool {
+        let is_shed = may_batch(action)
+            && access_of(action) == Access::Writes
+            && self.connections.is_waiting_input_excessive();
+        if is_shed {
+            self.connections.refuse(conn, &TOO_MUCH_WAITING);
+        }
+        is_shed
+    }
+
     /// Refuses a write, script or message that follows a failed write. Returns whether it did.
     fn refuse_after_failure(&mut self, conn: ConnId, run: Run, action: &Action<'_>) -> bool {
         let Some(connection) = self.connections.router.conns.get(conn) else { return false };
@@ -270,9 +289,7 @@ impl<O: Owner> Core<O> {
     /// Whether the pipeline of a connection runs as jobs.
     pub(super) fn is_batching(&self, conn: ConnId) -> bool {
         let order = self.connections.router.conns.get(conn).map(|it| &it.order);
-        order.is_some_and(|it| it.batch_credit > 0 && it.failed == FailedWrites::None)
-            && self.has_operations()
-            && !self.account.out_of_space
+        order.is_some_and(|it| it.batch_credit > 0) && self.has_operations() && !self.account.out_of_space
     }
 
     /// Whether a command becomes one of those jobs. A job reads at the leaders, so replica reads stay out.

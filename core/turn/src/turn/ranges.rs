@@ -3,7 +3,7 @@
 use pinion_cluster::cluster::owner::Owner;
 use pinion_cluster::cluster::route::{Owners, Routes};
 use pinion_cluster::coordinator::{Job, Position};
-use pinion_cluster::waiter::Waiter;
+use pinion_command::command::transaction::Transaction;
 use pinion_shard::operation::Encode;
 use pinion_shard::operation::keyspace::Write;
 use pinion_shard::{Command, Reply, ReplyError};
@@ -38,10 +38,18 @@ impl<O: Owner> Core<O> {
     #[cold]
     pub(super) fn rerun_displaced(&mut self) {
         let reruns = self.connections.router.take_reruns(self.clock.now.mono);
-        let is_plain_read = |rerun: &Rerun| matches!(rerun, Rerun::Job { waiter: Waiter::Conn { .. }, operation, .. } if !operation.as_operation().writes());
+        let conns = &self.connections.router.conns;
+        let is_plain_read = |conn, rerun: &Rerun| {
+            matches!(rerun, Rerun::Job { operation, .. } if !operation.as_operation().writes())
+                && !conns
+                    .get(conn)
+                    .and_then(|it| it.transaction.as_deref())
+                    .is_some_and(Transaction::awaits_watch)
+        };
         // They are sorted by connection.
-        let writers =
-            Vec::from_iter(reruns.iter().filter(|(_, rerun)| !is_plain_read(rerun)).map(|(conn, _)| *conn));
+        let writers = Vec::from_iter(
+            reruns.iter().filter(|(conn, rerun)| !is_plain_read(*conn, rerun)).map(|(conn, _)| *conn),
+        );
         for (conn, rerun) in reruns {
             let (waiter, keyspace, operation) = match rerun {
                 Rerun::Job { waiter, keyspace, operation } => (waiter, keyspace, operation),

@@ -85,6 +85,7 @@ fn eight_nodes_do_not_create_a_cluster_together() {
 /// M8: the first node of a cluster starts without its directory while the others are down, and creates a second
 /// cluster. It stops when they return.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test handles files as an operator does")]
 fn a_second_cluster_stops_when_the_members_of_the_first_return() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("second", 22);
@@ -94,7 +95,7 @@ fn a_second_cluster_stops_when_the_members_of_the_first_return() {
         ["--cores", &cpus, "--memory", "128MiB", "--groups", "1", "--node", own, flag, first]
     };
     let start = |node: usize| Server::start(&nodes.scratches[node], &flags(node));
-    let mut servers = vec![start(0), start(1), start(2)];
+    let mut servers = [0, 1, 2].map(start);
     set_all(&servers[0], "(nil)", "first");
     let stored = |node: usize| std::fs::read_to_string(nodes.scratches[node].path().join("data/PEERS"));
     eventually(|| (1..3).all(|node| stored(node).is_ok_and(|peers| peers.contains(first))));

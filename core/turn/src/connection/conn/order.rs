@@ -3,7 +3,7 @@
 use pinion_command::command::Label;
 use pinion_wal::{Mono, planted};
 
-use super::Connection;
+use super::{Connection, Place};
 
 pub const EARLIER_WRITE_FAILED: &str =
     "TRYAGAIN not executed, because an earlier write of this pipeline failed: repeat both";
@@ -49,8 +49,18 @@ pub struct Order {
     /// This many further commands run as jobs, even if none of them needs to.
     pub batch_credit: u8,
     pub failed: FailedWrites,
-    /// Since when the client may know of the last failure.
-    reported_at: Option<Mono>,
+    last_failure: Failure,
+}
+
+/// How far the error of a failed write has come.
+#[derive(Clone, Copy, Default)]
+enum Failure {
+    #[default]
+    None,
+    /// It waits for earlier replies.
+    Unsent(Place),
+    /// The client may know of it since `at`. So much of the input that was held then is still unparsed.
+    Sent { at: Mono, earlier_bytes: usize },
 }
 
 impl Order {
@@ -66,6 +76,14 @@ impl Order {
             (FailedWrites::None, _) | (_, Run::Gateway) => false,
             (FailedWrites::Of(failed), Run::Relaxed(label)) if failed == label => false,
             _ => !planted::is("failed-write-ignored"),
+        }
+    }
+
+    /// Notes that so many bytes of held input were parsed.
+    #[inline]
+    pub const fn note_parsed(&mut self, bytes: usize) {
+        if let Failure::Sent { earlier_bytes, .. } = &mut self.last_failure {
+            *earlier_bytes = earlier_bytes.saturating_sub(bytes);
         }
     }
 
@@ -94,26 +112,34 @@ pub fn is_outage(error: &[u8]) -> bool {
 impl Connection {
     /// Notes a command that has ended in an [outage](is_outage).
     #[cold]
-    pub(crate) fn note_outage(&mut self, label: Label) {
+    pub(crate) fn note_outage(&mut self, label: Label, place: Place) {
         if may_write(label) {
-            let Order { failed, reported_at, .. } = &mut self.order;
+            let Order { failed, last_failure, .. } = &mut self.order;
             let is_only = [FailedWrites::None, FailedWrites::Of(label)].contains(failed);
             *failed = if is_only { FailedWrites::Of(label) } else { FailedWrites::OfSeveralCommands };
-            *reported_at = None;
+            *last_failure = Failure::Unsent(place);
         }
     }
 
     /// Forgets the pipeline once it has ended, so that the client can repeat one that has failed.
     #[cold]
     pub(crate) fn end_pipeline(&mut self, now: Mono) {
-        // A connection that many callers share may always await a reply.
-        if !self.ring.is_empty() && (self.fence.is_some() || self.ring.holds_error()) {
-            return;
+        let (order, has_ended) = (&mut self.order, self.input.is_empty() && !self.paused);
+        if has_ended && self.ring.is_empty() {
+            (order.has_waited, order.batch_credit) = (false, 0);
         }
-        let order = &mut self.order;
-        let is_old = now >= order.reported_at.get_or_insert(now).plus_millis(FAILURE_KEPT_MS);
-        if (self.input.is_empty() && !self.paused) || (is_old && !self.stalled) {
-            *order = Order { is_strict: order.is_strict, run: order.run, ..Order::default() };
+        if matches!(order.last_failure, Failure::Unsent(place) if self.ring.label_of(place).is_none()) {
+            order.last_failure = Failure::Sent { at: now, earlier_bytes: self.input.len() };
+        }
+        // A connection that many callers share may always hold input.
+        if let Failure::Sent { at, earlier_bytes } = order.last_failure
+            && (has_ended || earlier_bytes == 0 && now >= at.plus_millis(FAILURE_KEPT_MS))
+        {
+            (order.failed, order.last_failure) = (FailedWrites::None, Failure::None);
+            // The coordinator forgets the failure only at a job that follows no other.
+            if let Some(fence) = &mut self.fence {
+                (fence.admits_jobs, fence.shipped) = (false, None);
+            }
         }
     }
 }

@@ -275,11 +275,6 @@ impl ReplyRing {
         self.entries.get(place.0.wrapping_sub(self.head) as usize).is_some_and(|entry| entry.muted)
     }
 
-    /// Whether an error waits for an earlier reply.
-    pub(crate) fn holds_error(&self) -> bool {
-        self.entries.iter().any(|entry| entry.failed)
-    }
-
     /// Moves filled places from the front into `out`.
     fn release(&mut self, out: &mut Vec<u8>, mut passed: impl FnMut(Passed, Sketch)) {
         while let Some(front) = self.entries.front()
