@@ -202,6 +202,14 @@ fn entries_that_fill_the_log_are_not_copied_forward() {
 
 #[test]
 fn an_uncommitted_entry_that_exceeds_the_log_is_not_copied_again_and_again() {
+    // Whether the entry is copied at all depends on where in its segments it begins and ends.
+    let copies = Vec::from_iter((130_000..200_000).step_by(10_000).map(copies_beside_an_uncommitted_entry));
+    assert!(copies.iter().all(|[before, after]| before == after), "{copies:?}");
+    assert!(copies.iter().any(|&[before, _]| before > 0), "no entry was copied");
+}
+
+/// The number of entries that the leader has copied forward, 2 and 2.5 seconds after its followers have crashed.
+fn copies_beside_an_uncommitted_entry(bytes: usize) -> [u64; 2] {
     let mut options = NodeOptions::small(1, 1, seed(136));
     options.shard.wal.retained_bytes_max = 128 << 10;
     let mut cluster = Cluster::start(vec![options; 3]);
@@ -212,19 +220,18 @@ fn an_uncommitted_entry_that_exceeds_the_log_is_not_copied_again_and_again() {
     let client = cluster.connect(leader, 0);
     assert_eq!(settled(&mut cluster, client, "SET k 1"), "+OK\r\n");
     cluster.run_until(200, |_| false);
-    cluster.send(client, &words(&format!("SET k {}", "x".repeat(200_000))));
+    cluster.send(client, &words(&format!("SET k {}", "x".repeat(bytes))));
     assert!(cluster.run_until(1_000, |cluster| {
         cluster
             .running_cores()
             .filter_map(|core| core.replica(FIRST_DATA_GROUP))
-            .any(|it| it.cached_bytes() >= 200_000)
+            .any(|it| it.cached_bytes() >= bytes)
     }));
     (0..3).filter(|node| *node != leader).for_each(|node| cluster.crash(node, Pattern::Nothing));
-    let [before, after] = [2_000, 500].map(|millis| {
+    [2_000, 500].map(|millis| {
         cluster.run_until(millis, |_| false);
         groups(&mut cluster, leader).log().metrics().entries_rewritten
-    });
-    assert_eq!(before, after);
+    })
 }
 
 #[test]
@@ -236,6 +243,10 @@ fn bugs_in_catching_up_are_caught() {
         ("unapplied-entry-holds-log", "the_receiver_of_a_snapshot_keeps_its_log_small"),
         ("unapplied-entry-holds-log", "a_large_unapplied_entry_leaves_the_log_bounded"),
         ("full-segments-copied", "entries_that_fill_the_log_are_not_copied_forward"),
+        (
+            "large-entry-copied-again",
+            "an_uncommitted_entry_that_exceeds_the_log_is_not_copied_again_and_again",
+        ),
         ("catch-up-displaced", "one_slow_snapshot_suffices_while_the_log_turns_over"),
         ("log-shrinks-after-snapshot", "one_slow_snapshot_suffices_while_the_log_turns_over"),
     ] {

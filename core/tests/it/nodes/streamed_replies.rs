@@ -174,20 +174,31 @@ fn replies_that_a_retry_replaces_end_at_their_replica() {
     scene.ask(1, &format!("HSET @1{}", String::from_iter((0..300).map(|field| format!(" {field} {long}")))));
     let expected = whole(&mut scene, "HVALS @1");
     scene.cluster.node_mut(0).unwrap().machine_mut(0).set_reply_budgets(&Budgets::fixed(1 << 30));
-    // A short reply lets the connection have several reads in flight.
-    let client = scene.send(0, "PINION ORDER RELAXED, HSET {@1}short a b, HVALS {@1}short");
-    scene.replies(client);
-    let pipeline = ["HVALS @1", "HVALS @1", "ECHO end-of-replies"];
-    scene.cluster.send(client, &pipeline.map(|it| words(&scene.expand(it))).concat());
-    while open_replies(&mut scene, 1) == 0 {
-        scene.cluster.step();
+    scene.ask(1, "COPY @1 {@1}locked");
+    let halt_disks = |scene: &mut Scene, after| {
+        (0..3).for_each(|node| scene.cluster.node_mut(node).unwrap().disk_mut().unwrap().halt_after(after));
+    };
+    for second in ["HVALS @1", "HVALS {@1}locked"] {
+        // A short reply lets the connection have several reads in flight.
+        let client = scene.send(0, "PINION ORDER RELAXED, HSET {@1}short a b, HVALS {@1}short");
+        scene.replies(client);
+        // This transaction keeps its locks while the disks are halted.
+        halt_disks(&mut scene, Some(0));
+        scene.send(1, &format!("MULTI, HSET {{@1}}locked 0 {long}, SET @2 1, EXEC"));
+        scene.pass(10);
+        let pipeline = ["HVALS @1", second, "ECHO end-of-replies"];
+        scene.cluster.send(client, &pipeline.map(|it| words(&scene.expand(it))).concat());
+        while open_replies(&mut scene, 1) == 0 {
+            scene.cluster.step();
+        }
+        let groups = groups(&mut scene.cluster, 1);
+        (16..19).filter_map(|group| groups.machine(GroupId(group))).for_each(|it| it.end_streamed_replies());
+        scene.pass(50);
+        halt_disks(&mut scene, None);
+        assert!(resume(&mut scene, client) == format!("{expected} {expected}"));
+        scene.pass(100);
+        assert_eq!(open_replies(&mut scene, 1), 0);
     }
-    let groups = groups(&mut scene.cluster, 1);
-    (16..19).filter_map(|group| groups.machine(GroupId(group))).for_each(|it| it.end_streamed_replies());
-    scene.pass(50);
-    assert!(resume(&mut scene, client) == format!("{expected} {expected}"));
-    scene.pass(10);
-    assert_eq!(open_replies(&mut scene, 1), 0);
 }
 
 #[test]
