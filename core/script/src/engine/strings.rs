@@ -6,7 +6,7 @@
 //!
 //! | invariant | reason |
 //! |---|---|
-//! | [`Text::hash`] remains Lua's hash | it decides the order of `pairs` and `cjson.encode` |
+//! | the hash is the same as in Redis | it decides the order of `pairs` and `cjson.encode` |
 //! | no frame here has a destructor | a refused allocation raises an error with `longjmp` |
 #![expect(unsafe_code, reason = "Lua is a C library")]
 
@@ -14,12 +14,8 @@ use std::ffi::{c_int, c_void};
 use std::{ptr, slice};
 
 use mlua_sys as ffi;
-use pinion_wal::checksum::crc32c;
 
 use super::internals::{Global, SWEEPING_STRINGS, Text, WHITES, global_of};
-
-/// Lua's hash covers all bytes of a shorter string.
-const SAMPLED_BYTES_MIN: usize = 32;
 
 // SAFETY: this is its declaration in Lua's `lmem.h`.
 unsafe extern "C-unwind" {
@@ -28,23 +24,15 @@ unsafe extern "C-unwind" {
     fn reallocate(state: *mut ffi::lua_State, block: *mut c_void, old: usize, new: usize) -> *mut c_void;
 }
 
-/// The hash that Lua 5.1 gives a string.
+/// The hash that Lua 5.1 gives a short string, for strings of any length.
 #[inline]
-fn sampled_hash(bytes: &[u8]) -> u32 {
-    let mix = |hash: u32, byte: u8| hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(byte.into());
-    if bytes.len() < SAMPLED_BYTES_MIN {
-        return bytes.iter().rev().copied().fold(bytes.len() as u32, mix);
-    }
-    let samples = bytes.rchunks_exact(bytes.len() / SAMPLED_BYTES_MIN + 1);
-    samples.map(|chunk| chunk[chunk.len() - 1]).fold(bytes.len() as u32, mix)
+fn hash_of(bytes: &[u8]) -> u32 {
+    let mix = |hash: u32, &byte: &u8| hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(byte.into());
+    bytes.iter().rev().fold(bytes.len() as u32, mix)
 }
 
-/// The index of the chain of a string whose [`sampled_hash`] is `hash`.
 #[inline]
-fn bucket_of(bytes: &[u8], hash: u32, bucket_count: c_int) -> usize {
-    // A CRC is linear, so the multiplication makes the low bits depend on all of its bits.
-    let whole = || (u64::from(crc32c(bytes)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32;
-    let hash = if bytes.len() < SAMPLED_BYTES_MIN { hash } else { whole() };
+const fn bucket_of(hash: u32, bucket_count: c_int) -> usize {
     hash as usize & (bucket_count as usize - 1)
 }
 
@@ -67,8 +55,8 @@ unsafe extern "C-unwind" fn intern(state: *mut ffi::lua_State, start: *const u8,
     unsafe {
         let (global, bytes) =
             (global_of(state), if len == 0 { &[] } else { slice::from_raw_parts(start, len) });
-        let (hash, white) = (sampled_hash(bytes), (*global).current_white & WHITES);
-        let chain = (*global).buckets.add(bucket_of(bytes, hash, (*global).bucket_count));
+        let (hash, white) = (hash_of(bytes), (*global).current_white & WHITES);
+        let chain = (*global).buckets.add(bucket_of(hash, (*global).bucket_count));
         let mut text = *chain;
         while !text.is_null() {
             if (*text).hash == hash && bytes_of(text) == bytes {
@@ -114,7 +102,7 @@ unsafe extern "C-unwind" fn resize(state: *mut ffi::lua_State, bucket_count: c_i
         for index in 0..old_count as usize {
             let mut text = *old_buckets.add(index);
             while !text.is_null() {
-                let chain = buckets.add(bucket_of(bytes_of(text), (*text).hash, bucket_count));
+                let chain = buckets.add(bucket_of((*text).hash, bucket_count));
                 let rest = std::mem::replace(&mut (*text).next, *chain);
                 (*chain, text) = (text, rest);
             }
