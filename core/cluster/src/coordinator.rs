@@ -452,10 +452,15 @@ impl Coordinator {
         let mut failed: FxHashMap<Client, u64> = FxHashMap::default();
         for Ended { is_appended, verdicts, lookups, link } in self.ended.take() {
             let at = self.running.iter().position(|running| Rc::ptr_eq(&running.is_appended, &is_appended));
-            let Running { begun, is_shared, .. } =
+            let Running { lane, begun, is_shared, .. } =
                 self.running.remove(at.expect("a batch runs until it has ended"));
             counters.keyspace_hits += lookups[0];
             counters.keyspace_misses += lookups[1];
+            if let Lane::Retries { are_reads, .. } = lane
+                && verdicts.iter().any(|verdict| matches!(verdict.result, Some(Ok(_))))
+            {
+                self.reunite_pipelines(lane, if are_reads { Lane::Reads } else { Lane::Writes });
+            }
             let (mut has_gaps, mut delayed) = (false, Vec::new());
             for mut verdict in verdicts {
                 // Most jobs end in the order of their arrival.
@@ -486,7 +491,7 @@ impl Coordinator {
                 counters.transaction_retries += u64::from(matches!(verdict.result, Some(Err(_))));
                 if let Some(reply) = queued.conclude(verdict, &self.link, begun, &contested) {
                     counters.transactions += 1;
-                    if reply.as_ref().is_err_and(|error| error.is_outage()) && queued.is_ordered_write() {
+                    if queued.position != Position::Unordered && pipelines::stops_pipeline(&reply) {
                         failed.entry(queued.conn).or_insert(queued.number);
                     }
                     finished.push(Finished { to: queued.to, reply });

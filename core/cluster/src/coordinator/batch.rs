@@ -6,6 +6,7 @@ use std::rc::Rc;
 use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms, await_locks, postpone};
 use pinion_wal::Mono;
 
+use super::pipelines::has_exceeded_limit;
 use super::{Client, Job, Program, Suspects};
 
 /// A batch takes no further job beyond these bounds.
@@ -135,12 +136,12 @@ impl Batch {
             session.begin_job();
             let result = program.run(&mut session, link).await;
             verdict.touched = session.end_job(result.is_ok());
-            match result {
-                Err(abort @ Abort::Unavailable(..)) => return Err(abort),
+            match &result {
+                &Err(abort @ Abort::Unavailable(..)) => return Err(abort),
                 // The earlier jobs may have taken the room.
                 Err(Abort::NeedsRoom) if index > 0 => break,
-                Err(_) => delayed.push(*conn),
-                Ok(_) => {}
+                Ok(reply) if !has_exceeded_limit(reply) => {}
+                _ => delayed.push(*conn),
             }
             reply_bytes += result.as_ref().map_or(0, Vec::len);
             let is_last =

@@ -2,14 +2,15 @@
 //!
 //! | rule | reason |
 //! |---|---|
-//! | after a write has failed, the later writes are refused | what takes effect is a prefix of the pipeline (T15) |
+//! | after a job has failed, the later writes are refused | what takes effect is a prefix of the pipeline (T15) |
 //! | no job starts while its client has many unread replies | the size of a reply shows only after the job has run |
 
+use pinion_shard::part::{Part, parts};
 use pinion_shard::{CoreId, ReplyError};
 use pinion_wal::{Mono, planted};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::{Client, Coordinator, Finished};
+use super::{Client, Coordinator, Finished, Lane};
 
 /// Held jobs look at their clients at least this often, in milliseconds.
 const HOLD_MILLIS: u64 = 100;
@@ -29,6 +30,23 @@ impl Position {
     pub const fn of(is_first: bool) -> Self {
         if is_first { Self::First } else { Self::Later }
     }
+}
+
+/// Whether a job has ended in an error that Redis would not have returned.
+pub(super) fn stops_pipeline(reply: &Result<Vec<u8>, ReplyError>) -> bool {
+    use ReplyError::{AnswerTooLong, TooLongToCombine, TransactionTooLarge};
+    match reply {
+        Ok(reply) => has_exceeded_limit(reply),
+        Err(error) => {
+            error.is_outage() || matches!(error, AnswerTooLong | TooLongToCombine | TransactionTooLarge)
+        }
+    }
+}
+
+/// Whether this is the reply of a script that the server has ended at a limit.
+#[inline]
+pub(super) fn has_exceeded_limit(reply: &[u8]) -> bool {
+    matches!(parts(reply).next(), Some(Part::Failure(text)) if text.starts_with(b"TOOLONG "))
 }
 
 #[derive(Default)]
@@ -62,7 +80,7 @@ impl Coordinator {
         self.pipelines.stopped.insert((core, conn.slot), conn.generation);
     }
 
-    /// Ends the writes that follow failed ones. `failed` has the client and the number of each failed write.
+    /// Ends the writes that follow failed jobs. `failed` has the client and the number of each failed job.
     #[cold]
     pub(super) fn refuse_later_writes(&mut self, failed: &FxHashMap<Client, u64>) {
         if planted::is("failed-write-ignored") {
@@ -79,6 +97,14 @@ impl Coordinator {
             }
             !is_refused
         });
+    }
+
+    /// Returns the later jobs of pipelines to their `usual` lane, after the group of `lane` has served again.
+    /// A batch ends at the first job of another lane, so each change of lanes would cost a commit.
+    #[cold]
+    pub(super) fn reunite_pipelines(&mut self, lane: Lane, usual: Lane) {
+        let later = self.queue.iter_mut().filter(|it| it.lane == lane && it.position == Position::Later);
+        later.filter(|it| !it.is_running).for_each(|queued| queued.lane = usual);
     }
 
     /// Lets the held jobs wait. That time does not count against their timeouts.

@@ -45,6 +45,8 @@ pub enum Action {
     PauseReceive(ConnId),
     /// Receive again.
     ResumeReceive(ConnId),
+    /// Whether to receive at most one buffer per turn from each client.
+    RationReceives(bool),
     /// Deliver to a sibling core.
     Message(CoreId, Vec<u8>),
     /// Connect to another node; answered by [`Event::Reached`](crate::Event::Reached) with the same ticket.
@@ -152,6 +154,12 @@ impl Outbox {
     /// Receives on `conn` again.
     pub fn resume_receive(&mut self, conn: ConnId) {
         self.actions.push(Action::ResumeReceive(conn));
+    }
+
+    /// Starts or stops to receive at most one buffer per turn from each client. Otherwise, a client can
+    /// deliver megabytes before [`Outbox::pause_receive`] takes effect.
+    pub fn ration_receives(&mut self, is_rationed: bool) {
+        self.actions.push(Action::RationReceives(is_rationed));
     }
 
     /// Sends `message` to a sibling core; never to the own one. It arrives in order, once, and is opaque to the mesh.

@@ -138,6 +138,44 @@ fn later_writes_are_refused_after_a_failed_write_until_the_pipeline_ends() {
     }
 }
 
+/// T15: a client sends a long pipeline in pieces, and reads only after the last one.
+#[test]
+fn a_failed_pipeline_stays_refused_while_its_rest_arrives() {
+    let (mut cluster, client, near, (other, far)) = scene(710);
+    pipeline(&mut cluster, client, "CONFIG SET request-timeout 50");
+    (0..3).for_each(|node| cluster.cut(other, node, 600));
+    cluster.reset(other);
+    cluster.run_until(10, |_| false);
+    let write = format!("SET {near} {}", "v".repeat(5_000));
+    send(&mut cluster, client, &format!("SET {far} v"));
+    for _ in 0..60 {
+        send(&mut cluster, client, &write);
+        cluster.cut(0, 0, 10);
+        cluster.run_until(9, |_| false);
+    }
+    let found = replies(&mut cluster, client, 61);
+    assert!(found.iter().all(is_refusal), "{found:?}");
+    // The client may repeat its pipeline as soon as it has the last reply.
+    assert_eq!(pipeline(&mut cluster, client, &format!("INCR {near}; INCR {near}")), [1, 2].map(Value::Int));
+}
+
+/// T15: Redis would have returned the data that the next command deletes.
+#[test]
+fn a_read_or_a_script_that_exceeds_a_limit_stops_its_pipeline() {
+    let (mut cluster, client, ..) = scene(711);
+    pipeline(&mut cluster, client, "HSET h f v");
+    for command in ["HRANDFIELD h -2000000", "EVAL return(redis.call('HRANDFIELD',KEYS[1],-2000000)) 1 h"] {
+        for others in [0, 20] {
+            let padding = "; PING".repeat(others);
+            let commands = format!("{}{command}; DEL h{padding}", "INCR n; ".repeat(others));
+            let found = pipeline(&mut cluster, client, &commands);
+            assert!(matches!(&found[others], Value::Error(text) if text.starts_with("TOOLONG")), "{found:?}");
+            assert!(is_refusal(&found[others + 1]), "{commands}: {found:?}");
+        }
+    }
+    assert_eq!(pipeline(&mut cluster, client, "DEL h"), [Value::Int(1)]);
+}
+
 /// T15: the scripts run on the core that leads their key, which cannot see the connection.
 #[test]
 fn later_scripts_are_refused_after_a_failed_one_on_any_core() {
@@ -179,7 +217,7 @@ fn a_connection_that_never_pauses_forgets_a_failed_write() {
         received.extend(cluster.take_received(client).expect("its node runs"));
     }
     let text = String::from_utf8(received).expect("the replies are text");
-    assert!(text.starts_with('-') && text.contains("earlier write") && text.contains(":9\r\n"), "{text}");
+    assert!(text.starts_with('-') && text.contains("not executed") && text.contains(":9\r\n"), "{text}");
 }
 
 /// Only the server can report an outage. The text of a script's own error means nothing.
@@ -216,6 +254,19 @@ fn long_ordered_pipelines_take_few_syncs_and_keep_their_order() {
         Value::Array(["message", "news", &n.to_string()].map(|it| Value::Bulk(Some(it.into()))).into())
     };
     assert!(replies(&mut cluster, subscriber, 1_000).into_iter().eq((0..1_000).map(message)));
+}
+
+#[test]
+fn a_long_pipeline_is_batched_again_after_a_failover() {
+    let (mut cluster, client, near, (other, far)) = scene(714);
+    (0..3).for_each(|node| slow_disk(&mut cluster, node, 10));
+    cluster.crash(other, Pattern::Nothing);
+    let flushes = |cluster: &mut Cluster| groups(cluster, 0).log().metrics().flushes;
+    let before = flushes(&mut cluster);
+    let found = pipeline(&mut cluster, client, &repeated(100, |_| format!("INCR {near}; INCR {far}")));
+    assert!(found.into_iter().eq((1..=100).flat_map(|n| [Value::Int(n), Value::Int(n)])));
+    let syncs = flushes(&mut cluster) - before;
+    assert!(syncs < 50, "200 commands took {syncs} syncs");
 }
 
 #[test]

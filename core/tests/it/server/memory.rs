@@ -263,6 +263,27 @@ fn a_long_pipeline_is_received_before_its_replies_are_read() {
     assert!(replies == reply.repeat(REQUESTS).as_bytes());
 }
 
+/// Together, the pipelines exceed the memory for input. They must wait in the kernel, and not be refused.
+#[test]
+fn many_long_pipelines_are_served_without_an_error() {
+    const WRITES: usize = 1_000;
+    let scratch = Scratch::new("many-pipelines");
+    let server = Server::start(&scratch, &["--memory", "256MiB"]);
+    let requests = Vec::from_iter((0..WRITES).flat_map(|key| set(&key.to_string(), &[b'v'; 1_000])));
+    let (clients, requests) = (Vec::from_iter((0..50).map(|_| connect(&server))), &requests);
+    std::thread::scope(|scope| {
+        for mut client in clients {
+            scope.spawn(move || {
+                client.write_all(requests).expect("the server receives on");
+                let replies = BufReader::new(client).lines().take(WRITES);
+                let replies = Vec::from_iter(replies.map(|line| line.expect("it answers")));
+                assert_eq!((replies.len(), replies.iter().find(|reply| *reply != "+OK")), (WRITES, None));
+            });
+        }
+    });
+    check_peak(&server, "50 pipelines");
+}
+
 /// O1: each element row repeats its long key, so each command exceeds the write limit.
 #[test]
 fn commands_on_a_large_collection_stay_within_the_bound() {

@@ -67,6 +67,8 @@ pub struct Intake {
     pub was_crowded: bool,
     /// The memory reserved for incomplete commands.
     pub partial_commands: Allowance,
+    /// Set while the host rations receives.
+    pub(super) rationed_until: Option<Mono>,
     /// The held input that is being parsed. It is taken out of its connection meanwhile.
     pub parsed_bytes: usize,
     /// Whether no input follows the request that is being dispatched.
@@ -93,6 +95,7 @@ impl Intake {
             resuming: false,
             was_crowded: false,
             partial_commands: Allowance::new(budgets.partial_commands.lease()),
+            rationed_until: None,
             parsed_bytes: 0,
             is_last_request: false,
             waiting_writer: None,

@@ -4,13 +4,13 @@
 //! |---|---|
 //! | input exceeds the core's [allowance](super::allowance) | `OVERLOADED`, and the connection closes |
 //! | the holder of the overdraft is silent while another client needs it | the same, for the holder |
-//! | commands that wait for earlier ones fill that allowance | `TRYAGAIN` for the writes of large pipelines |
+//! | commands that wait for earlier ones fill half of it | the host receives little at a time, so that further input waits in the kernel |
 //! | a connection has sent a window of bytes and awaits a write | parsing stops until it is answered |
 //! | a request is refused before it has arrived whole | the rest is discarded before the close |
 
 use pinion_command::command::Label;
 use pinion_command::protocol::resp::Encoder;
-use pinion_host::ConnId;
+use pinion_host::{ConnId, Outbox};
 use pinion_wal::Mono;
 
 use super::Connections;
@@ -21,6 +21,8 @@ use super::pressure::is_long_ago;
 pub const INPUT_FLOOR_BYTES: usize = 64 << 10;
 /// The rest of a refused request is discarded for at most this many milliseconds.
 const DISCARD_MILLIS_MAX: u64 = 30_000;
+/// Receives stay rationed for this many milliseconds, because each change visits all connections.
+const RATIONED_MILLIS: u64 = 1_000;
 
 const NO_MEMORY: &[u8] = b"OVERLOADED The memory for incomplete commands is used up: try again later";
 const SILENT: &[u8] =
@@ -56,17 +58,24 @@ impl Connections {
     fn waiting_input_bytes(&self) -> usize {
         let borrower = self.intake.partial_commands.borrower().map(|(conn, _)| *conn);
         let uncounted = [borrower, self.waiting_writer().map(|connection| connection.id)];
-        let waiting = self.router.conns.iter().filter(|it| it.stalled && !uncounted.contains(&Some(it.id)));
+        let waiting = self.intake.backlog.iter().filter_map(|&conn| self.router.conns.get(conn));
+        let waiting = waiting.filter(|it| it.stalled && !uncounted.contains(&Some(it.id)));
         waiting.map(|connection| connection.input.len()).sum()
     }
 
-    /// Whether the connection that is being parsed holds much input, while the waiting input of the others
-    /// takes half of the budget.
-    pub(crate) fn is_waiting_input_excessive(&self) -> bool {
-        let bytes_max = self.intake.partial_commands.lease().bytes_max() / 2;
-        self.intake.parsed_bytes > 4 * INPUT_FLOOR_BYTES
-            && self.counted_input_bytes() > bytes_max
+    /// Rations receives while waiting commands take half of the core's memory for input.
+    #[inline]
+    pub(super) fn ration_receives(&mut self, outbox: &mut Outbox) {
+        let (bytes_max, now) = (self.intake.partial_commands.lease().bytes() / 2, self.now.mono);
+        if self.router.counters.input_held_bytes as usize > bytes_max
             && self.waiting_input_bytes() > bytes_max
+        {
+            if self.intake.rationed_until.replace(now.plus_millis(RATIONED_MILLIS)).is_none() {
+                outbox.ration_receives(true);
+            }
+        } else if self.intake.rationed_until.take_if(|until| *until <= now).is_some() {
+            outbox.ration_receives(false);
+        }
     }
 
     /// Whether the input of all connections is within its budget.

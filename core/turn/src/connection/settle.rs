@@ -18,6 +18,7 @@ impl Connections {
             self.settle_one(conn, rules, outbox);
         }
         self.router.listed_done(listed);
+        self.ration_receives(outbox);
         let crowded = self.router.is_crowded();
         let relieved = !crowded && self.intake.was_crowded && !self.intake.backlog.is_empty();
         self.intake.was_crowded |= crowded;
@@ -47,6 +48,13 @@ impl Connections {
                 return self.router.list(conn);
             }
         }
+        let mut withheld = None;
+        if connection.order.is_active()
+            && let Some(until) = connection.end_pipeline(self.now.mono)
+        {
+            outbox.wake_at(until);
+            withheld = Some(connection.out.pop());
+        }
         let mut sent = false;
         if !connection.out.is_empty() {
             // An idle connection holds no buffer: ten thousand of them would take the memory of the others.
@@ -59,6 +67,7 @@ impl Connections {
             outbox.send(conn, full);
             sent = true;
         }
+        connection.out.extend(withheld.flatten());
         // All that was received before the end has been parsed, unless it waits in the backlog.
         let over = connection.phase == Phase::Open
             && connection.ended
@@ -92,9 +101,6 @@ impl Connections {
             self.queue(conn);
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
-        if connection.order.is_active() {
-            connection.end_pipeline(self.now.mono);
-        }
         let full = connection.must_pause(crowded);
         if full && !connection.paused {
             connection.paused = true;
@@ -105,6 +111,9 @@ impl Connections {
         }
         if connection.may_be_deadlocked() {
             self.timeouts.watch(connection, self.now.mono);
+        }
+        if withheld.is_some() {
+            self.router.list(conn);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! that would cost a sync per command. So the rest of it runs as jobs of the coordinator, which keeps their
 //! order and commits hundreds at once.
 //!
-//! After a write has failed, the later writes, scripts and messages of its pipeline are refused. The
+//! After a command has failed, the later writes, scripts and messages of its pipeline are refused. The
 //! coordinator does the same for the jobs that it has queued.
 
 use std::rc::Rc;
@@ -29,7 +29,7 @@ use pinion_wal::planted;
 use super::Core;
 use super::retry::{Access, access_of};
 use crate::connection::Flow;
-use crate::connection::conn::order::{EARLIER_WRITE_FAILED, Run, may_write};
+use crate::connection::conn::order::{EARLIER_COMMAND_FAILED, Failed, Run, may_write};
 use crate::connection::conn::{Connection, Way};
 
 /// A pipeline returns to the plain path after this many commands that need no order. A bulk load that follows
@@ -45,9 +45,6 @@ const ROW_BYTES: usize = 256;
 const PAYLOAD_GROWTH: usize = 256;
 /// About the bytes that RESP adds to an argument.
 const FRAMING_BYTES: usize = 8;
-
-const TOO_MUCH_WAITING: CommandError<'static> =
-    CommandError::Text("TRYAGAIN the waiting commands of pipelines use up their memory: try again later");
 
 /// The job of a PUBLISH. It only holds the place of the message among the other jobs.
 struct Placeholder;
@@ -189,9 +186,6 @@ impl<O: Owner> Core<O> {
         let mut flow = None;
         if order.is_active() || !(connection.ring.is_empty() || order.continues(run)) {
             flow = self.join_pipeline(conn, command, run, action, request);
-            if flow == Some(Flow::Wait) && self.shed_write(conn, action) {
-                flow = Some(Flow::Next);
-            }
         } else if order.run == run {
             return None;
         }
@@ -211,7 +205,7 @@ impl<O: Owner> Core<O> {
         request: &Request<'_>,
     ) -> Option<Flow> {
         let is_exec = matches!(action, Action::Transaction(TransactionAsk::Exec));
-        if self.refuse_after_failure(conn, run, action) {
+        if self.refuse_after_failure(conn, run, action, request) {
             return Some(Flow::Next);
         }
         let (held_bytes, has_room) = (self.connections.parsed_bytes(), self.has_room_for_pipelines());
@@ -252,36 +246,32 @@ impl<O: Owner> Core<O> {
         Some(Flow::Wait)
     }
 
-    /// Refuses a write instead of letting much input wait behind it, if waiting input is short of memory. The
-    /// later writes of the pipeline are then refused too, which frees it. Returns whether it did.
-    #[cold]
-    fn shed_write(&mut self, conn: ConnId, action: &Action<'_>) -> bool {
-        let is_shed = may_batch(action)
-            && access_of(action) == Access::Writes
-            && self.connections.is_waiting_input_excessive();
-        if is_shed {
-            self.connections.refuse(conn, &TOO_MUCH_WAITING);
-        }
-        is_shed
-    }
-
-    /// Refuses a write, script or message that follows a failed write. Returns whether it did.
-    fn refuse_after_failure(&mut self, conn: ConnId, run: Run, action: &Action<'_>) -> bool {
-        let Some(connection) = self.connections.router.conns.get(conn) else { return false };
-        let is_refused = connection.order.is_broken_for(run)
+    /// Refuses a write, script or message that follows a failed command. Returns whether it did.
+    fn refuse_after_failure(
+        &mut self,
+        conn: ConnId,
+        run: Run,
+        action: &Action<'_>,
+        request: &Request<'_>,
+    ) -> bool {
+        let connection = self.connections.router.conns.get_mut(conn);
+        let Some(connection) = connection.filter(|it| it.order.failed != Failed::None) else { return false };
+        connection.order.later_bytes += request_bytes(request);
+        let (is_broken, label) = (connection.order.is_broken_for(run), connection.session.last);
+        let is_refused = is_broken
             && match action {
                 // An EXEC without a valid block fails by itself.
                 Action::Transaction(TransactionAsk::Exec) => {
                     self.connections.transaction(conn).is_some_and(|it| it.is_open() && !it.is_aborted())
                 }
                 Action::Script(ScriptAsk::Run { .. }) => true,
-                _ => run == Run::Messages || may_write(connection.session.last),
+                _ => run == Run::Messages || may_write(label),
             };
         if is_refused {
             if matches!(action, Action::Transaction(_)) {
                 self.connections.take_transaction(conn);
             }
-            self.connections.refuse(conn, &CommandError::Text(EARLIER_WRITE_FAILED));
+            self.connections.refuse(conn, &CommandError::Text(EARLIER_COMMAND_FAILED));
         }
         is_refused
     }

@@ -537,6 +537,7 @@ impl Host {
                 Action::Cut(conn) => self.net.cut(conn),
                 Action::PauseReceive(conn) => self.net.pause(conn, &mut self.ring),
                 Action::ResumeReceive(conn) => self.net.resume(conn, &mut self.ring),
+                Action::RationReceives(is_rationed) => self.net.ration(is_rationed, &mut self.ring),
                 Action::Message(to, message) => self.mesh.send(to, message),
                 Action::Connect(ticket, address) => self.dials.begin(ticket, address, &mut self.ring),
                 Action::ConnectByName(ticket, name, port) => {

@@ -62,6 +62,8 @@ pub struct Net {
     now: Mono,
     /// The `socket-timestamps` setting.
     pub wants_timestamps: bool,
+    /// Whether a turn receives at most one buffer from each client. Those receives have no timestamps.
+    is_rationed: bool,
     /// The receives since [`Net::report_arrivals`], each with its timestamp.
     arrivals: Vec<(ConnId, u64)>,
 }
@@ -274,6 +276,16 @@ impl Net {
         self.arm(conn, ring);
     }
 
+    /// Starts or stops rationing. Each cancelled receive starts again in the new mode.
+    pub fn ration(&mut self, is_rationed: bool, ring: &mut Ring) {
+        self.is_rationed = is_rationed;
+        for (slot, Slot { generation, conn, .. }) in (0..).zip(&mut self.slots) {
+            if let Some(state) = conn.as_mut().filter(|state| state.of_client) {
+                Self::cancel_receive(ConnId { slot, generation: *generation }, state, ring);
+            }
+        }
+    }
+
     /// Closes after what is queued was sent.
     pub fn close(&mut self, conn: ConnId, now: Mono, ring: &mut Ring) {
         if let Some((pipe, pending)) = self.pipe(conn) {
@@ -382,14 +394,14 @@ impl Net {
     /// Bytes, or the end, of a connection.
     pub fn received(&mut self, mut completion: Completion, ring: &mut Ring, inbox: &mut Inbox) {
         let conn = self.conn_of(completion.token);
-        let Self { slots, secure, starved, arrivals, wants_timestamps, .. } = self;
+        let Self { slots, secure, starved, arrivals, wants_timestamps, is_rationed, .. } = self;
         let state = slots[conn.slot as usize].conn.as_mut();
         let state = state.expect("a connection stays until its receive has ended");
         let mut has_records = false;
         if !completion.more() {
             state.receive = Receive::Off;
         }
-        if state.is_timed != (*wants_timestamps && state.may_be_timed) {
+        if state.is_timed != (*wants_timestamps && state.may_be_timed && !*is_rationed) {
             // The setting has changed. The next receive follows it.
             Self::cancel_receive(conn, state, ring);
         }
@@ -516,18 +528,19 @@ impl Net {
     }
 
     fn arm(&mut self, conn: ConnId, ring: &mut Ring) {
-        let wants_timestamps = self.wants_timestamps;
+        let (wants_timestamps, is_rationed) = (self.wants_timestamps, self.is_rationed);
         let Some(state) = self.get(conn) else { return };
         if state.receive != Receive::Off || !state.wanted || state.ended {
             return;
         }
         state.receive = Receive::Armed;
-        let is_timed = wants_timestamps && state.may_be_timed;
+        let is_rationed = is_rationed && state.of_client;
+        let is_timed = wants_timestamps && state.may_be_timed && !is_rationed;
         if std::mem::replace(&mut state.is_timed, is_timed) != is_timed {
             receive_time::enable(state.socket.as_fd(), is_timed);
         }
         let socket = state.socket.as_raw_fd();
-        ring.start(Op::Receive { socket, is_timed }, Token::conn(TokenKind::Receive, conn));
+        ring.start(Op::Receive { socket, is_timed, is_rationed }, Token::conn(TokenKind::Receive, conn));
     }
 
     fn cancel_receive(conn: ConnId, state: &mut Conn, ring: &mut Ring) {

@@ -3,12 +3,15 @@
 use pinion_command::command::Label;
 use pinion_wal::{Mono, planted};
 
-use super::{Connection, Place};
+use super::{Connection, Phase, Place};
 
-pub const EARLIER_WRITE_FAILED: &str =
-    "TRYAGAIN not executed, because an earlier write of this pipeline failed: repeat both";
+pub const EARLIER_COMMAND_FAILED: &str =
+    "TRYAGAIN not executed, because an earlier command of this pipeline failed: repeat both";
 /// A stream of commands that never ends forgets a failure this long after its error has left.
 const FAILURE_KEPT_MS: u64 = 1_000;
+/// A failed pipeline has ended once less than [`QUIET_BYTES`] have arrived in this many milliseconds.
+const QUIET_MS: u64 = 50;
+const QUIET_BYTES: usize = 4 << 10;
 
 /// Consecutive commands of one run may be outstanding together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,9 +31,9 @@ pub enum Run {
     Gateway,
 }
 
-/// The writes of a pipeline that were refused, or whose outcome is unknown.
+/// The commands of a pipeline that have ended in an [outage](is_outage).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum FailedWrites {
+pub enum Failed {
     #[default]
     None,
     Of(Label),
@@ -48,11 +51,15 @@ pub struct Order {
     pub has_waited: bool,
     /// This many further commands run as jobs, even if none of them needs to.
     pub batch_credit: u8,
-    pub failed: FailedWrites,
+    pub failed: Failed,
     last_failure: Failure,
+    /// When the failed pipeline ends, unless more of it arrives. `None` while nothing has followed the failure.
+    quiet_at: Option<Mono>,
+    /// The bytes of the commands that have followed since `quiet_at` was set.
+    pub later_bytes: usize,
 }
 
-/// How far the error of a failed write has come.
+/// How far the error of a failed command has come.
 #[derive(Clone, Copy, Default)]
 enum Failure {
     #[default]
@@ -67,14 +74,14 @@ impl Order {
     /// Whether the current pipeline has waited, runs as jobs or has failed.
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.has_waited || self.batch_credit > 0 || self.failed != FailedWrites::None
+        self.has_waited || self.batch_credit > 0 || self.failed != Failed::None
     }
 
-    /// Whether an earlier write has failed that a command of `run` must follow.
+    /// Whether an earlier command has failed that a command of `run` must follow.
     pub fn is_broken_for(&self, run: Run) -> bool {
         match (self.failed, run) {
-            (FailedWrites::None, _) | (_, Run::Gateway) => false,
-            (FailedWrites::Of(failed), Run::Relaxed(label)) if failed == label => false,
+            (Failed::None, _) | (_, Run::Gateway) => false,
+            (Failed::Of(failed), Run::Relaxed(label)) if failed == label => false,
             _ => !planted::is("failed-write-ignored"),
         }
     }
@@ -101,45 +108,61 @@ pub fn may_write(label: Label) -> bool {
     })
 }
 
-/// Whether an error is one that Redis would not have returned, and that leaves a write undone or in doubt.
+/// Whether an error is one that Redis would not have returned, so that the client has not planned for it.
 pub fn is_outage(error: &[u8]) -> bool {
-    const CODES: [&[u8]; 6] =
-        [b"TRYAGAIN ", b"UNKNOWN ", b"NOSPACE ", b"CLUSTERDOWN ", b"IOERR ", b"TIMEOUT "];
+    const CODES: [&[u8]; 7] =
+        [b"TOOLONG ", b"TRYAGAIN ", b"UNKNOWN ", b"NOSPACE ", b"CLUSTERDOWN ", b"IOERR ", b"TIMEOUT "];
     let error = error.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(error);
-    CODES.iter().any(|code| error.starts_with(code)) && !error.starts_with(EARLIER_WRITE_FAILED.as_bytes())
+    CODES.iter().any(|code| error.starts_with(code)) && !error.starts_with(EARLIER_COMMAND_FAILED.as_bytes())
 }
 
 impl Connection {
-    /// Notes a command that has ended in an [outage](is_outage).
+    /// Notes a command that has ended in an [outage](is_outage). A read counts too, because a later write may
+    /// delete what it should have returned.
     #[cold]
     pub(crate) fn note_outage(&mut self, label: Label, place: Place) {
-        if may_write(label) {
-            let Order { failed, last_failure, .. } = &mut self.order;
-            let is_only = [FailedWrites::None, FailedWrites::Of(label)].contains(failed);
-            *failed = if is_only { FailedWrites::Of(label) } else { FailedWrites::OfSeveralCommands };
-            *last_failure = Failure::Unsent(place);
-        }
+        let Order { failed, last_failure, later_bytes, .. } = &mut self.order;
+        *later_bytes += usize::from(*failed != Failed::None);
+        let is_only = [Failed::None, Failed::Of(label)].contains(failed);
+        *failed = if is_only { Failed::Of(label) } else { Failed::OfSeveralCommands };
+        *last_failure = Failure::Unsent(place);
     }
 
     /// Forgets the pipeline once it has ended, so that the client can repeat one that has failed.
+    ///
+    /// The rest of a failed pipeline may still be on its way. This then returns when to look again, and the
+    /// caller withholds the last byte of output. So a client cannot repeat its pipeline too early.
     #[cold]
-    pub(crate) fn end_pipeline(&mut self, now: Mono) {
-        let (order, has_ended) = (&mut self.order, self.input.is_empty() && !self.paused);
-        if has_ended && self.ring.is_empty() {
+    pub(crate) fn end_pipeline(&mut self, now: Mono) -> Option<Mono> {
+        let (is_drained, is_unread) = (self.input.is_empty() && !self.paused, self.may_be_deadlocked());
+        let order = &mut self.order;
+        if is_drained && self.ring.is_empty() {
             (order.has_waited, order.batch_credit) = (false, 0);
         }
-        if matches!(order.last_failure, Failure::Unsent(place) if self.ring.label_of(place).is_none()) {
-            order.last_failure = Failure::Sent { at: now, earlier_bytes: self.input.len() };
+        if order.failed == Failed::None {
+            return None;
         }
-        // A connection that many callers share may always hold input.
-        if let Failure::Sent { at, earlier_bytes } = order.last_failure
-            && (has_ended || earlier_bytes == 0 && now >= at.plus_millis(FAILURE_KEPT_MS))
-        {
-            (order.failed, order.last_failure) = (FailedWrites::None, Failure::None);
-            // The coordinator forgets the failure only at a job that follows no other.
-            if let Some(fence) = &mut self.fence {
-                (fence.admits_jobs, fence.shipped) = (false, None);
-            }
+        if self.paused || order.later_bytes > order.quiet_at.map_or(0, |_| QUIET_BYTES) {
+            (order.quiet_at, order.later_bytes) = (Some(now.plus_millis(QUIET_MS)), 0);
         }
+        let quiet_at = order.quiet_at.filter(|&at| now < at && self.phase == Phase::Open && !self.ended);
+        match order.last_failure {
+            Failure::Unsent(place) if self.ring.label_of(place).is_some() => return None,
+            // A client that does not read has not seen the error.
+            Failure::Sent { .. } if !is_unread => {}
+            _ => order.last_failure = Failure::Sent { at: now, earlier_bytes: self.input.len() },
+        }
+        // A connection that many callers share may never be quiet.
+        let is_old = matches!(order.last_failure, Failure::Sent { at, earlier_bytes: 0 } if now >= at.plus_millis(FAILURE_KEPT_MS));
+        if !is_old && (quiet_at.is_some() || !is_drained) {
+            return quiet_at;
+        }
+        (order.failed, order.last_failure) = (Failed::None, Failure::None);
+        (order.quiet_at, order.later_bytes) = (None, 0);
+        // The coordinator forgets the failure only at a job that follows no other.
+        if let Some(fence) = &mut self.fence {
+            (fence.admits_jobs, fence.shipped) = (false, None);
+        }
+        None
     }
 }

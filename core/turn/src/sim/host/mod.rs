@@ -558,6 +558,8 @@ impl<M: Machine> SimHost<M> {
                     wire.paused = false;
                 }
             }
+            // A turn receives only one piece from each client anyway.
+            Action::RationReceives(_) => {}
             Action::Chore(ticket, _) => {
                 // There are no files but those of the simulated disk.
                 let answer = Err("the simulator has no files".to_owned());

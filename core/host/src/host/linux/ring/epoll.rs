@@ -70,7 +70,7 @@ struct Watch {
 #[derive(Clone, Copy)]
 enum Input {
     Accept,
-    Receive { is_timed: bool },
+    Receive { is_timed: bool, is_rationed: bool },
 }
 
 struct Unsent {
@@ -150,8 +150,10 @@ impl Epoll {
                 Ok(()) => self.watch(socket, |watch| watch.input = Some((Input::Accept, token))),
                 Err(errno) => self.fail(token, errno),
             },
-            Op::Receive { socket, is_timed } => {
-                self.watch(socket, |watch| watch.input = Some((Input::Receive { is_timed }, token)));
+            Op::Receive { socket, is_timed, is_rationed } => {
+                self.watch(socket, |watch| {
+                    watch.input = Some((Input::Receive { is_timed, is_rationed }, token))
+                });
             }
             Op::Send { socket, from, len } => {
                 let mut send = Unsent { token, from, len, sent: 0 };
@@ -257,7 +259,7 @@ impl Epoll {
             for _ in 0..REPEATS_MAX {
                 let completion = match input {
                     Input::Accept => accept(fd, token),
-                    Input::Receive { is_timed } => {
+                    Input::Receive { is_timed, .. } => {
                         buffers.fill(token, |into| buffers::receive(fd, into, is_timed))
                     }
                 };
@@ -267,7 +269,9 @@ impl Epoll {
                     (watch.input, has_changed) = (None, true);
                     break;
                 }
-                let may_read_on = buffers.is_filled(completion) && buffers.free_count() > reserved;
+                let may_read_on = buffers.is_filled(completion)
+                    && buffers.free_count() > reserved
+                    && !matches!(input, Input::Receive { is_rationed: true, .. });
                 if completion.buffer().is_some() && !may_read_on {
                     break;
                 }

@@ -160,7 +160,7 @@ impl State {
     fn begin(&mut self, op: Op, token: Token) {
         let shared = self.shared.clone();
         match op {
-            Op::Receive { socket: fd, is_timed } => {
+            Op::Receive { socket: fd, is_timed, .. } => {
                 let socket = self.socket(fd);
                 socket.stream.receiving.set(Some(token));
                 let task = receive(shared, socket.stream.clone(), fd, is_timed, token);

@@ -26,8 +26,8 @@ pub enum Op {
     Accept(RawFd),
     /// Completes with a lent buffer each time that bytes arrive. It ends with 0 at the end of the input,
     /// and with `ENOBUFS` when no buffer is left. A timed one stores [`TIMED_HEADER_BYTES`] first, and
-    /// counts them.
-    Receive { socket: RawFd, is_timed: bool },
+    /// counts them. A rationed one is not timed, fills one buffer at a time, and may end after each.
+    Receive { socket: RawFd, is_timed: bool, is_rationed: bool },
     /// Completes when the kernel has taken all bytes, or the connection has failed.
     Send { socket: RawFd, from: *const u8, len: u32 },
     /// Ends an `Accept` or `Receive` with `ECANCELED`.

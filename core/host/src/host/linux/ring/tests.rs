@@ -44,7 +44,7 @@ fn assert_silent(ring: &mut Ring) {
 }
 
 fn receive(ring: &mut Ring, socket: &impl AsRawFd, is_timed: bool) {
-    ring.start(Op::Receive { socket: socket.as_raw_fd(), is_timed }, RECEIVE);
+    ring.start(Op::Receive { socket: socket.as_raw_fd(), is_timed, is_rationed: false }, RECEIVE);
 }
 
 /// Returns the bytes of a receive, and lends their buffer again.

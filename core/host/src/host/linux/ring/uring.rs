@@ -311,8 +311,14 @@ fn entry_of(op: Op) -> squeue::Entry {
     match op {
         Op::Nop => opcode::Nop::new().build(),
         Op::Accept(socket) => opcode::AcceptMulti::new(Fd(socket)).flags(libc::SOCK_CLOEXEC).build(),
-        Op::Receive { socket, is_timed: false } => opcode::RecvMulti::new(Fd(socket), RECEIVE_GROUP).build(),
-        Op::Receive { socket, is_timed: true } => {
+        Op::Receive { socket, is_rationed: true, .. } => {
+            let receive = opcode::Recv::new(Fd(socket), std::ptr::null_mut(), 0).buf_group(RECEIVE_GROUP);
+            receive.build().flags(squeue::Flags::BUFFER_SELECT)
+        }
+        Op::Receive { socket, is_timed: false, .. } => {
+            opcode::RecvMulti::new(Fd(socket), RECEIVE_GROUP).build()
+        }
+        Op::Receive { socket, is_timed: true, .. } => {
             opcode::RecvMsgMulti::new(Fd(socket), TIMED_LAYOUT, RECEIVE_GROUP).build()
         }
         Op::Send { socket, from, len } => {
