@@ -285,6 +285,22 @@ fn local_commands_blocks_and_scripts_join_a_batched_pipeline_in_order() {
 }
 
 #[test]
+fn the_events_of_a_key_keep_their_order_in_a_long_pipeline() {
+    let (mut cluster, client, near, (_, far)) = scene(712);
+    let listener = cluster.connect(0, 0);
+    pipeline(&mut cluster, client, "CONFIG SET notify-keyspace-events KAn");
+    pipeline(&mut cluster, listener, &format!("SUBSCRIBE __keyspace@0__:{far}"));
+    pipeline(
+        &mut cluster,
+        client,
+        &repeated(10, |_| format!("SET {near} v; RENAME {near} {far}; DEL {far}")),
+    );
+    cluster.run_until(200, |_| false);
+    let heard = String::from_utf8(cluster.take_received(listener).expect("it runs")).expect("it is text");
+    assert_eq!(Vec::from_iter(heard.lines().skip(6).step_by(7)), ["new", "rename_to", "del"].repeat(10));
+}
+
+#[test]
 fn a_pipeline_runs_to_its_end_after_its_client_has_reset_the_connection() {
     let (mut cluster, client, near, (other, far)) = scene(705);
     cluster.cut(0, other, 400);

@@ -101,8 +101,13 @@ impl Tx {
                 None => !remains || self.find(key, Need::Head).await?.live()?.is_some(),
             };
             if remains && !existed {
-                // The two events of RENAME and MOVE stay together.
-                let source = self.events.pop_if(|_| matches!(&*event.name, "rename_to" | "move_to"));
+                // The two events of RENAME and MOVE stay together, if this group has both.
+                let source = self.events.pop_if(|last| {
+                    matches!(
+                        (&*last.name, &*event.name),
+                        ("rename_from", "rename_to") | ("move_from", "move_to")
+                    )
+                });
                 self.notify(Class::New, "new", key);
                 self.events.extend(source);
             }
