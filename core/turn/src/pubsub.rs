@@ -2,8 +2,8 @@
 //!
 //! A core sends the queries of a turn as one batch: to its siblings that have subscribers, and to
 //! each other node that may have one, where one core relays it in the same way. The results return along the same
-//! paths and are merged. Every path is first in, first out. `docs/internals/pubsub.md` states the
-//! guarantees.
+//! paths and are merged. Every path is first in, first out. `docs/internals/blocking-and-pubsub.md` states
+//! the guarantees.
 //!
 //! | module | job |
 //! |---|---|

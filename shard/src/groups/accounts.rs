@@ -1,5 +1,6 @@
 //! Core 0 follows the shared [accounts](crate::catalog::accounts), renews the node's lease on them, and imports
-//! its files. As the leader of group 0, it grants the leases. `docs/internals/users.md` explains the protocol.
+//! its files. As the leader of group 0, it grants the leases. `docs/internals/replication.md` explains the
+//! protocol.
 
 mod grants;
 

@@ -1,7 +1,7 @@
 //! The scheduler: decides which ranges split, merge and move.
 //!
 //! Every core reports its replicas to the catalog's leader. That node joins the reports with the
-//! catalog, and a pure function turns the result into requests. `docs/internals/scheduler.md` gives
+//! catalog, and a pure function turns the result into requests. `docs/internals/ranges.md` gives
 //! the rules and their reasons.
 //!
 //! | module | job |

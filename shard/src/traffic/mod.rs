@@ -1,7 +1,7 @@
 //! Load sampling: which slots and keys the requests on a core use.
 //!
 //! A core keeps one set of samples, by slot. So their memory does not depend on the number of groups,
-//! and a split or merge does not invalidate them. `docs/internals/load.md` explains the design.
+//! and a split or merge does not invalidate them. `docs/internals/ranges.md` explains the design.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Model checks of the cross-group commit, chained batches, reads without locks, and hand-overs with replica moves.
 //!
-//! This crate is internal and consists of tests. `docs/internals/models.md` says what they assume.
+//! This crate is internal and consists of tests. `docs/internals/testing.md` says what they assume.
 //!
 //! | module | job |
 //! |---|---|

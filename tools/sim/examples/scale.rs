@@ -1,6 +1,6 @@
 //! Measures the memory and the traffic per node in simulated clusters of the given sizes.
 //!
-//! `docs/internals/scale.md` describes the method and has the figures.
+//! `docs/internals/ranges.md` describes the method and has the figures.
 #![expect(unsafe_code, reason = "an allocator is unsafe to implement")]
 #![expect(clippy::print_stdout, reason = "the figures are the result")]
 

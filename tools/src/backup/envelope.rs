@@ -1,4 +1,4 @@
-//! The envelope of every backup object. `docs/internals/backup.md` has its bytes.
+//! The envelope of every backup object. `tools/FORMAT.md` has its bytes.
 //!
 //! Checksums and the authentication tag cover the object's name, so a misplaced object is refused.
 

@@ -1,7 +1,8 @@
 //! `pinionctl backup`: online backups, continuous archiving and restores.
 //!
 //! A backup is a *restore point*: a consistent [snapshot](pinion_shard::snapshot) of all rows, stored as
-//! its differences from an earlier point. `docs/internals/backup.md` has the design and the format.
+//! its differences from an earlier point. `docs/internals/backup-and-encryption.md` has the design, and
+//! `tools/FORMAT.md` the format.
 //!
 //! | module | job |
 //! |---|---|

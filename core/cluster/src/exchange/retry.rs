@@ -2,7 +2,7 @@
 //!
 //! Every reply passes [`Retries::screen`] before it reaches its recipient. A failure that a retry can
 //! mend is withheld, and the recipient keeps its place in the flight. A standalone node has no
-//! [`Retries`]. `docs/internals/retries.md` explains the protocol.
+//! [`Retries`]. `docs/internals/replication.md` explains the protocol.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! Large immutable values, whose bytes stay out of the Raft log. `docs/internals/blobs.md` describes the design.
+//! Large immutable values, whose bytes stay out of the Raft log. `docs/internals/gateways.md` describes the
+//! design.
 //!
 //! A *blob* is one file on each of its *holders*, or on a *stand-in* for a holder that has failed.
 //! Only a few small records describe it. Its life is: [`Blobs::put`], [`Blob::claim`] in the transaction that

@@ -1,4 +1,5 @@
-//! The S3 gateway. `docs/internals/s3.md` describes the design and the stored format.
+//! The S3 gateway. `docs/internals/gateways.md` describes the design, and `core/gateway/FORMAT.md` the stored
+//! format.
 //!
 //! | Invariant | Kept by |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The stored format: keys, record names and values. `docs/internals/sqs.md` describes it.
+//! The stored format: keys, record names and values. `core/gateway/FORMAT.md` describes it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Amazon SQS, in its JSON and Query protocols. `docs/internals/sqs.md` describes the design.
+//! Amazon SQS, in its JSON and Query protocols. `docs/internals/gateways.md` describes the design.
 //!
 //! | modules | job |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! Changes the users that a cluster shares, and puts new versions in force. See `docs/internals/users.md`.
+//! Changes the users that a cluster shares, and puts new versions in force. See
+//! `docs/internals/replication.md`.
 //!
 //! A core makes one edit at a time, for the version that its node has. It makes the edit again if another one
 //! wins. It replies when no member can serve data with an older version.

@@ -1,6 +1,6 @@
 //! The users and access keys that a cluster shares, as named values in the replicated state of group 0.
 //!
-//! This module does not interpret the values. `docs/internals/users.md` explains the protocol.
+//! This module does not interpret the values. `docs/internals/replication.md` explains the protocol.
 //!
 //! | invariant | why it holds |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The `BF.*` commands. `docs/internals/bloom.md` explains the design.
+//! The `BF.*` commands. `docs/internals/data-types.md` explains the design.
 
 mod filter;
 

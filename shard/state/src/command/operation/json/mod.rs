@@ -1,4 +1,4 @@
-//! The `JSON.*` commands. `docs/internals/json.md` explains the design.
+//! The `JSON.*` commands. `docs/internals/data-types.md` explains the design.
 //!
 //! A document is stored in its metadata row as [canonical text](canonical). A command scans that text, and
 //! changes it by replacing ranges of bytes. The client's core parses values and paths, so applying a logged

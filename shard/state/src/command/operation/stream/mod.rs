@@ -1,4 +1,4 @@
-//! The stream commands. `docs/internals/streams.md` describes the storage.
+//! The stream commands. `docs/internals/data-types.md` describes the storage.
 //!
 //! Redis reports some invalid arguments only after it has checked the key or the group. The parser
 //! passes the text of such an error in the argument `error`.
