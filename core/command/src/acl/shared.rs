@@ -136,6 +136,7 @@ pub fn find_key(accounts: &Accounts, id: &str) -> Option<[String; 2]> {
 #[cfg(test)]
 mod tests {
     use pinion_shard::accounts::Edit;
+    use pinion_shard::members::Level;
 
     use super::*;
 
@@ -144,7 +145,8 @@ mod tests {
     }
 
     fn share(accounts: &mut Accounts, changes: Changes) {
-        accounts.apply(Edit { base: accounts.version, ticket: Some(1), changes, ..Edit::default() });
+        accounts
+            .apply(Edit { base: accounts.version, ticket: Some(1), changes, ..Edit::default() }, Level::OWN);
     }
 
     #[test]

@@ -217,6 +217,27 @@ fn files_change_only_what_an_operator_has_edited() {
     assert_eq!(scene.ask(1, "ACL USERS"), "*2 app default", "a request to load the files expires");
 }
 
+/// O12
+#[test]
+fn a_stale_line_with_other_rights_restores_no_revoked_password() {
+    let mut scene = scene(908);
+    let logins = |scene: &mut Scene| {
+        ["old", "fresh", "third"].map(|password| scene.ask(2, &format!("AUTH app {password}")) == "+OK")
+    };
+    (0..2).for_each(|node| scene.read_file(node, "user app on >old ~* &* +@all", MERGE));
+    assert_eq!(scene.ask(0, "ACL SETUSER app resetpass >fresh"), "+OK");
+    for line in ["user app on >old ~* &* +@all -flushall", "user app on >old >third ~* &* +@all -flushall"] {
+        scene.read_file(0, line, MERGE);
+        assert_eq!(logins(&mut scene), [false, true, false], "{line}");
+    }
+    scene.read_file(1, "user app on >third ~* &* +@all", MERGE);
+    assert_eq!(logins(&mut scene), [false, false, true], "a new password is taken");
+    scene.cluster.crash(1, Pattern::Nothing);
+    scene.cluster.restart(1);
+    scene.read_file(1, "user app on >old ~* +@read", MERGE);
+    assert_eq!(logins(&mut scene), [false, false, true]);
+}
+
 /// A selector that is added twice shows twice.
 #[test]
 fn concurrent_changes_apply_once_while_the_leader_crashes() {

@@ -1,18 +1,20 @@
 //! The users and access keys that a cluster shares, as named values in the replicated state of group 0.
 //!
-//! This module does not interpret the values. `docs/internals/replication.md` explains the protocol.
+//! This module reads only the passwords in the values. `docs/internals/replication.md` explains the protocol.
 //!
 //! | invariant | why it holds |
 //! |---|---|
 //! | an edit is applied at most once, and only to the version it was made for | [`Accounts::apply`] |
 //! | files that a running node has not seen change delete no name, and widen no rights | [`Accounts::merge`] |
+//! | a revoked password returns only by a command, or by an edit of the line in force | [`Accounts::merge`] |
 //! | every difference between the files and the accounts is applied or reported | [`Accounts::merge`] |
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::membership::members::Level;
 use crate::planted;
 
 /// The names and values together. The state is stored whole in each manifest edit of group 0.
@@ -25,8 +27,10 @@ pub const EDIT_RETRY_MS: u64 = 200;
 const ENTRY_BYTES: usize = 64;
 /// The deleted names that are remembered.
 const TOMBSTONES_MAX: usize = 4_096;
-/// The earlier values of a name that are remembered.
+/// The earlier values of a name that are remembered below feature level 3.
 const FORMER_VALUES_MAX: usize = 16;
+/// The revoked passwords of a name that are remembered. After that many, any password may be a revoked one.
+const REVOKED_MAX: usize = 256;
 /// The edits whose outcome can be looked up.
 const TICKETS_MAX: usize = 64;
 /// The version that the first edit makes.
@@ -46,6 +50,23 @@ pub struct Secret(pub String);
 impl Secret {
     fn digest(&self) -> u64 {
         xxhash_rust::xxh3::xxh3_64(self.0.as_bytes())
+    }
+
+    /// The first word of a key, or the rules of a user that begin with `#`.
+    fn passwords(&self, name: &str) -> BTreeSet<&str> {
+        let words = self.0.split([' ', '\n']);
+        if name.starts_with(KEY) {
+            words.take(1).collect()
+        } else {
+            words.filter(|it| it.starts_with('#')).collect()
+        }
+    }
+
+    /// The digests of the passwords that `other` lacks. A collision only refuses a new password.
+    fn digests_beyond(&self, other: Option<&Self>, name: &str) -> Vec<u32> {
+        let others = other.map(|other| other.passwords(name)).unwrap_or_default();
+        let digest = |password: &&str| xxhash_rust::xxh3::xxh3_64(password.as_bytes()) as u32;
+        self.passwords(name).difference(&others).map(digest).collect()
     }
 }
 
@@ -134,7 +155,7 @@ pub enum Outcome {
 }
 
 /// One name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// `None` after a deletion.
     pub value: Option<Secret>,
@@ -144,8 +165,35 @@ pub struct Entry {
     pub changed: u64,
     /// The node from whose files that change was.
     source: Option<u64>,
-    /// The digests of its earlier values, newest first.
+    /// The digests of the values that were replaced below feature level 3, newest first. Their passwords are unknown.
     former: Vec<u64>,
+    /// The digests of the passwords that it has lost since that level.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    revoked: Vec<u32>,
+}
+
+impl Entry {
+    /// Remembers what the name loses by getting `value`.
+    fn note_replacement(&mut self, name: &str, value: Option<&Secret>, level: Level) {
+        let Some(old) = &self.value else { return };
+        if level < Level::RELEASE_0_4 {
+            self.former.insert(0, old.digest());
+            self.former.truncate(FORMER_VALUES_MAX);
+            return;
+        }
+        for digest in old.digests_beyond(value, name) {
+            if self.revoked.len() < REVOKED_MAX && !self.revoked.contains(&digest) {
+                self.revoked.push(digest);
+            }
+        }
+    }
+
+    /// Whether a password that `value` adds may have been revoked.
+    fn may_have_revoked(&self, name: &str, value: &Secret) -> bool {
+        !self.former.is_empty()
+            || self.revoked.len() == REVOKED_MAX
+            || value.digests_beyond(self.value.as_ref(), name).iter().any(|it| self.revoked.contains(it))
+    }
 }
 
 /// One version of the shared users and keys.
@@ -202,8 +250,8 @@ impl Accounts {
                 || edit.source.zip(edit.agrees).is_some_and(is_news))
     }
 
-    /// Applies a logged edit, unless it is outdated.
-    pub fn apply(&mut self, edit: Edit) {
+    /// Applies an edit that was logged at this feature level, unless it is outdated.
+    pub fn apply(&mut self, edit: Edit, level: Level) {
         if !self.accepts(&edit) {
             return;
         }
@@ -213,7 +261,7 @@ impl Accounts {
             result = self.version;
             self.tickets.push_front(ticket);
             self.tickets.truncate(TICKETS_MAX);
-            edit.changes.into_iter().for_each(|(name, value)| self.set(name, value, edit.source));
+            edit.changes.into_iter().for_each(|(name, value)| self.set(name, value, edit.source, level));
             self.drop_tombstones();
         }
         self.is_everywhere |= edit.is_everywhere;
@@ -222,17 +270,15 @@ impl Accounts {
         }
     }
 
-    fn set(&mut self, name: String, value: Option<Secret>, source: Option<u64>) {
+    fn set(&mut self, name: String, value: Option<Secret>, source: Option<u64>, level: Level) {
         if self.value(&name) != value.as_ref() {
             // As in Redis, a file replaces a user, and a command changes it.
             let is_replaced = source.is_some() && name != DEFAULT_USER;
             let old = self.entries.get(&name).filter(|old| old.value.is_some() && !is_replaced);
             let created = old.map_or(self.version, |old| old.created);
-            let earlier = self.entries.get(&name).into_iter();
-            let former = earlier
-                .flat_map(|old| old.value.iter().map(Secret::digest).chain(old.former.iter().copied()));
-            let former = former.take(FORMER_VALUES_MAX).collect();
-            self.entries.insert(name, Entry { value, created, changed: self.version, source, former });
+            let mut entry = self.entries.remove(&name).unwrap_or_default();
+            entry.note_replacement(&name, value.as_ref(), level);
+            self.entries.insert(name, Entry { value, created, changed: self.version, source, ..entry });
         }
     }
 
@@ -322,7 +368,7 @@ impl Accounts {
         let Some(entry) = self.entries.get(name) else { return !self.has_forgotten };
         entry.value.as_ref().is_some_and(|current| match compare(name, current, value) {
             Effect::Narrows => true,
-            Effect::Rotates => !entry.former.contains(&value.digest()),
+            Effect::Rotates => !self.has_forgotten && !entry.may_have_revoked(name, value),
             Effect::Widens => false,
         })
     }
@@ -337,7 +383,9 @@ mod tests {
     /// From words such as `a=1`. A lone name is a deletion.
     fn changes(words: &str) -> Changes {
         let change = |word: &str| match word.split_once('=') {
-            Some((name, value)) => (format!("{USER}{name}"), Some(Secret(value.to_owned()))),
+            Some((name, value)) => {
+                (format!("{USER}{name}"), Some(Secret(format!("{} #{}", &value[..1], &value[1..]))))
+            }
             None => (format!("{USER}{word}"), None),
         };
         words.split_whitespace().map(change).collect()
@@ -345,7 +393,7 @@ mod tests {
 
     fn command(accounts: &mut Accounts, words: &str) {
         let (base, ticket) = (accounts.version, Some(accounts.version));
-        accounts.apply(Edit { base, ticket, changes: changes(words), ..Edit::default() });
+        accounts.apply(Edit { base, ticket, changes: changes(words), ..Edit::default() }, Level::OWN);
     }
 
     /// A value is a digit for the rights, and then a password.
@@ -375,9 +423,10 @@ mod tests {
         let ((changes, outdated), scope) = (accounts.merge(node, before, files, compare), files.scope);
         let (ticket, agrees) = ((!changes.is_empty()).then_some(0), outdated.is_empty().then_some(scope));
         let (base, source) = (accounts.version, Some(node));
-        accounts.apply(Edit { base, ticket, changes, source, agrees, ..Edit::default() });
-        let shown =
-            |(name, entry): (&str, &Entry)| format!("{name}={}", entry.value.as_ref().expect("it exists").0);
+        accounts.apply(Edit { base, ticket, changes, source, agrees, ..Edit::default() }, Level::OWN);
+        let shown = |(name, entry): (&str, &Entry)| {
+            format!("{name}={}", entry.value.as_ref().expect("it exists").0.replace(" #", ""))
+        };
         Vec::from_iter(accounts.with_prefix(USER).map(shown)).join(" ")
     }
 
@@ -423,6 +472,19 @@ mod tests {
     }
 
     #[test]
+    fn a_start_takes_no_password_if_the_revoked_ones_are_not_all_known() {
+        let mut accounts = founded("a=5x b=5x c=5x");
+        let edit = Edit { base: 1, ticket: Some(1), changes: changes("a=5y"), ..Edit::default() };
+        accounts.apply(edit, Level::ACCOUNTS);
+        (0..=REVOKED_MAX).for_each(|number| command(&mut accounts, &format!("b=5p{number}")));
+        command(&mut accounts, "b=5y c=5y");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=5y b=5y c=5y"), "a=5y b=5y c=5y");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=4x b=4p256 c=4x"), "a=5y b=5y c=5y");
+        assert_eq!(start(&mut accounts, 1, ALL, "a=4y b=4y c=4z"), "a=4y b=4y c=4z");
+        assert_eq!(reload(&mut accounts, 1, "a=4y b=4y c=4z", "a=4z b=4z c=4z"), "a=4z b=4z c=4z");
+    }
+
+    #[test]
     fn the_first_file_of_a_node_deletes_nothing() {
         let mut accounts = founded("a=1");
         assert_eq!(start(&mut accounts, 1, Scope::default(), ""), "a=1");
@@ -458,9 +520,9 @@ mod tests {
         let mut accounts = founded("a=1");
         let edit = Edit { base: 1, ticket: Some(77), changes: changes("a=2"), ..Edit::default() };
         assert_eq!(accounts.outcome(1, 77), Outcome::Open);
-        accounts.apply(edit.clone());
+        accounts.apply(edit.clone(), Level::OWN);
         command(&mut accounts, "a");
-        accounts.apply(edit);
+        accounts.apply(edit, Level::OWN);
         assert_eq!((accounts.version, accounts.value("user a")), (3, None));
         assert_eq!([77, 78].map(|ticket| accounts.outcome(1, ticket)), [Outcome::Applied, Outcome::Lost]);
         (0..TICKETS_MAX).for_each(|_| command(&mut accounts, ""));

@@ -231,9 +231,10 @@ impl State {
     /// Applies an entry of group 0.
     #[doc(hidden)]
     pub fn apply_delta(&mut self, mut delta: Delta) {
+        let level = self.level();
         for edit in std::mem::take(&mut delta.accounts) {
             let accounts = Arc::make_mut(self.accounts.get_or_insert_default());
-            accounts.apply(edit);
+            accounts.apply(edit, level);
             if let Some(configuration) = &self.configuration {
                 accounts.retain_nodes(|node| configuration.members.has(NodeId(node)));
             }
