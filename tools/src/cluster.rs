@@ -57,6 +57,9 @@ pub enum Job {
     Remove {
         /// The member's id, as shown by `pinionctl cluster members`
         member: String,
+        /// Remove a stopped member even if it may have the only copies of S3 objects
+        #[arg(long)]
+        lose_objects: bool,
         /// Whom to ask
         #[command(flatten)]
         options: members::Options,
@@ -77,9 +80,8 @@ pub fn run(job: &Job) -> Result<(String, bool), String> {
         Job::Demo(options) => demo::run(options),
         Job::DemoScaling(options) => scaling::run(options),
         Job::Members(options) => members::show(options),
-        Job::Remove { member, options } => {
-            members::confirm_removal(options, member).and_then(|()| members::remove(options, member))
-        }
+        Job::Remove { member, lose_objects, options } => members::confirm_removal(options, member)
+            .and_then(|()| members::remove(options, member, *lose_objects)),
     };
     Ok((text?, true))
 }

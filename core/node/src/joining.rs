@@ -38,9 +38,10 @@ pub fn join(
             return Err(FoundingError::Stopped);
         }
         if round % ROUNDS_TOLD == 0 {
-            say("joining the cluster: waiting for a majority of its members to agree. A replacement also \
-                 waits until every group has a leader without the lost member, and an eighth node until the \
-                 cluster has feature level 1");
+            say("joining the cluster: waiting for a majority of its members to agree. An eighth node also \
+                 waits until the cluster has feature level 1. A replacement waits until every group has a \
+                 leader without the lost member, and other nodes have its S3 objects. If those are lost, run \
+                 `pinionctl cluster remove ID --lose-objects`, and start this node with --join yes");
         }
         wait()?;
     }
@@ -53,14 +54,20 @@ pub fn join(
 /// # Errors
 /// Why it stays.
 pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
-    remove_at(&Endpoint::join(nodes, &[]), tls, member)
+    remove_at(&Endpoint::join(nodes, &[]), tls, member, false)
 }
 
-/// Like [`remove`], for nodes that may have host names.
+/// Like [`remove`], for nodes that may have host names. With `may_lose_objects`, a stopped member is removed even
+/// if it has the only copies of S3 objects.
 ///
 /// # Errors
 /// Why the member stays.
-pub fn remove_at(nodes: &[Endpoint], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
+pub fn remove_at(
+    nodes: &[Endpoint],
+    tls: Option<&NodeIdentity>,
+    member: u64,
+    may_lose_objects: bool,
+) -> Result<(), FoundingError> {
     let cards = cards(nodes, tls)?;
     if !cards[0].members.contains(&member) {
         return Err(FoundingError::Disagreement(format!(
@@ -71,7 +78,8 @@ pub fn remove_at(nodes: &[Endpoint], tls: Option<&NodeIdentity>, member: u64) ->
     // A node that has missed its coming does not list it either.
     let is_gone =
         |card: &Card| card.members_version > cards[0].members_version && !card.members.contains(&member);
-    let caller = Caller::new(card_of_tool(nodes, Some(Change::Remove(member))), tls);
+    let change = if may_lose_objects { Change::RemoveLost(member) } else { Change::Remove(member) };
+    let caller = Caller::new(card_of_tool(nodes, Some(change)), tls);
     for round in 0..ROUNDS_MAX {
         match ask_all(&caller, |card| is_gone(card).then_some(())) {
             Err(FoundingError::Refused { .. }) if round < ROUNDS_REFUSED => {}

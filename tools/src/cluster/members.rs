@@ -153,11 +153,11 @@ pub(super) fn confirm_removal(options: &Options, member: &str) -> Result<(), Str
 ///
 /// # Errors
 /// Why it stays.
-pub fn remove(options: &Options, member: &str) -> Result<String, String> {
+pub fn remove(options: &Options, member: &str, may_lose_objects: bool) -> Result<String, String> {
     let id = member_id(member).ok_or_else(|| {
         format!("{member} is not a valid member id: `pinionctl cluster members` lists them")
     })?;
-    remove_member_at(&options.peers(), options.identity()?.as_ref(), id)
+    remove_member_at(&options.peers(), options.identity()?.as_ref(), id, may_lose_objects)
         .map_err(|error| error.to_string())?;
     Ok(format!("{member} was removed from the cluster; stop it when `pinionctl cluster status` succeeds"))
 }

@@ -138,3 +138,59 @@ fn a_full_disk_refuses_uploads_and_keeps_its_objects() {
     assert_eq!([0, 1, 2].map(|object| machine.s3.has(object)), [true, true, false]);
     machine.cut_power(Pattern::Nothing, 0);
 }
+
+fn missing_copies(port: u16) -> io::Result<bool> {
+    let (mut stream, mut info) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+    stream.write_all(b"INFO persistence\r\nQUIT\r\n")?;
+    stream.read_to_string(&mut info)?;
+    Ok(info.contains("object_copies_missing:2"))
+}
+
+/// D1
+#[test]
+fn a_stopped_node_with_the_only_copies_leaves_only_if_they_are_given_up() {
+    let (Some(program), Some(tool)) = (built::program("pinion"), built::program("pinionctl")) else { return };
+    let (dir, cpu) = (oracle::fresh_dir("object-removal"), pinion_core::pin::available()[0].to_string());
+    let [ports, s3_ports, peers] = [(); 3].map(|()| [(); 3].map(|()| free_port().expect("a port is free")));
+    let peers = peers.map(|port| format!("127.0.0.1:{port}"));
+    let start = |node: usize, name: &str, more: &[&str]| {
+        let flags = format!("--memory 256MiB --groups 1 --s3-port {} --node {}", s3_ports[node], peers[node]);
+        let list = peers.join(" ");
+        let arguments = flags.split(' ').chain(["--nodes", &list]).chain(more.iter().copied());
+        let (data_dir, arguments) = (dir.join(name), arguments.map(str::to_owned).collect());
+        let server = Server { program: program.clone(), data_dir, port: ports[node], arguments };
+        server.start_with_log(&cpu, dir.join(format!("{name}.log"))).expect("it starts")
+    };
+    let cluster = |words: &[&str]| {
+        let mut command = std::process::Command::new(&tool);
+        let output =
+            command.arg("cluster").args(words).args(["--nodes", &peers[1]]).output().expect("it runs");
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        )
+    };
+    let mut first = [0, 1, 2].map(|node| start(node, &node.to_string(), &[]));
+    first.iter_mut().for_each(|node| node.wait_until_ready(TIMEOUT).expect("it serves"));
+    let s3 = S3(s3_ports[0]);
+    wait_until("the bucket exists", || matches!(s3.ask("PUT", "", b""), Ok((200 | 409, _))));
+    wait_until("the object is stored", || s3.put(0) == Some(200));
+    let members = cluster(&["members"]).1;
+    let id = &members.lines().find(|line| line.contains(&peers[0])).expect("it is listed")[..12];
+    first.into_iter().for_each(|node| node.kill().expect("it was running"));
+
+    let others = ["1", "2"].map(|name| {
+        std::fs::remove_dir_all(dir.join(name).join("objects")).expect("it exists");
+        start(name.parse().unwrap(), name, &[])
+    });
+    wait_until("both lack the file", || ports[1..].iter().all(|port| missing_copies(*port).unwrap_or(false)));
+    // It asks for as long as the tool does.
+    let replacement = start(0, "new", &["--join", id]);
+    let (is_removed, said) = cluster(&["remove", id]);
+    assert!(!is_removed && said.contains("--lose-objects"), "{said}");
+    replacement.kill().expect("it still waits");
+    let (is_removed, said) = cluster(&["remove", id, "--lose-objects"]);
+    assert!(is_removed, "{said}");
+    others.into_iter().for_each(|node| node.kill().expect("it was running"));
+    std::fs::remove_dir_all(dir).expect("it exists");
+}

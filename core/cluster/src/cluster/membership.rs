@@ -1,7 +1,7 @@
 //! Requests to add, replace or remove a node.
 //!
 //! The requester repeats its request until the member list shows the change. A node is not removed
-//! if a group could lose its quorum without it, or if it runs and others need its S3 objects.
+//! if a group could lose its quorum without it, or if it may have the only copies of S3 objects.
 
 use pinion_command::protocol::card::Change;
 use pinion_shard::members::Level;
@@ -24,8 +24,18 @@ impl Cluster {
         let Some(peering) = &mut self.peering else { return };
         let is_there = |gone: &NodeId| *gone == self.node || peering.links.place_of(*gone).is_some();
         let needs = |gone: u64| peering.group_that_needs(NodeId(gone), owner, &is_there);
-        let needed_by =
-            if let Change::Join(Some(gone)) | Change::Remove(gone) = change { needs(gone) } else { None };
+        let leaver = match change {
+            Change::Join(gone) => gone,
+            Change::Remove(gone) | Change::RemoveLost(gone) => Some(gone),
+            Change::JoinAsReader => None,
+        };
+        let needed_by = leaver.and_then(needs);
+        let objects_at_risk = leaver.and_then(|gone| {
+            let is_running = is_there(&NodeId(gone));
+            self.objects
+                .need_of(gone, is_running)
+                .filter(|_| is_running || change != Change::RemoveLost(gone))
+        });
         // The level rises by itself, unless a member is known to lack it.
         let level_may_rise = owner.members().is_some_and(|members| members.level < Level::OPERATIONS)
             && peering.links.may_all_have(Level::OPERATIONS);
@@ -34,16 +44,12 @@ impl Cluster {
                 Err(format!("node {gone:012x} is still running: only a lost node can be replaced"))
             }
             // It asks again.
-            Change::Join(_) if needed_by.is_some() => Ok(()),
-            Change::Remove(gone) if let Some(group) = needed_by => Err(format!(
+            Change::Join(_) if needed_by.is_some() || objects_at_risk.is_some() => Ok(()),
+            Change::Remove(gone) | Change::RemoveLost(gone) if let Some(group) = needed_by => Err(format!(
                 "group {group} may have no majority without node {gone:012x}: try again when `pinionctl cluster status` shows its other voters up; \
                  where only two vote, add a third first"
             )),
-            Change::Remove(gone)
-                if let Some(why) = self.objects.need_of(gone).filter(|_| is_there(&NodeId(gone))) =>
-            {
-                Err(why)
-            }
+            _ if let Some(why) = objects_at_risk => Err(why),
             Change::Join(gone) => match owner.admit(node, level, gone.map(NodeId)) {
                 Err(Unchanged::FullAtLevel) if level_may_rise => Ok(()),
                 admitted => admitted.or_else(refusal),
@@ -52,7 +58,7 @@ impl Cluster {
                 Err(Unchanged::Readers) if level_may_rise => Ok(()),
                 admitted => admitted.or_else(refusal),
             },
-            Change::Remove(gone) => owner.dismiss(NodeId(gone)).or_else(refusal),
+            Change::Remove(gone) | Change::RemoveLost(gone) => owner.dismiss(NodeId(gone)).or_else(refusal),
         };
         peering.links.answer_change(guest, changed.err().as_deref());
     }

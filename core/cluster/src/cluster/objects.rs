@@ -124,9 +124,10 @@ impl Objects {
         store.rekeyed.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Why a running node may have the only copy of an object.
-    pub(crate) fn need_of(&self, node: u64) -> Option<String> {
-        need_of(self.health()?, node)
+    /// Why a node may have the only copy of an object.
+    pub(crate) fn need_of(&self, node: u64, is_running: bool) -> Option<String> {
+        let health = self.health()?;
+        if is_running { need_of(health, node) } else { need_of_stopped(health, node) }
     }
 
     /// Asks the store for some bytes of a file. The error is the text of a reply.
@@ -158,9 +159,32 @@ fn need_of(Health { placement, behind, .. }: Health, node: u64) -> Option<String
     ))
 }
 
+/// Other nodes may be lost too, and stay behind. So it is enough that each object has one holder that is not.
+fn need_of_stopped(health: Health, node: u64) -> Option<String> {
+    let holders = health.placement.members.len().min(health.placement.copies as usize);
+    let in_doubt = 1 + health.behind.iter().filter(|other| **other != node).count();
+    (in_doubt >= holders && need_of(health, node).is_some()).then(|| {
+        format!(
+            "node {node:012x} is stopped, and may have the only copies of S3 objects. Start it, or copy its objects/ to a \
+             member, and try again when no other node lacks files. If it is lost, give them up with --lose-objects"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stopped_node_is_needed_if_all_other_holders_of_an_object_may_be_behind() {
+        let is_needed = |copies, nodes, behind: &[u64]| {
+            let members = Vec::from_iter((1..=nodes).map(|node| Member { node, ..Member::default() }));
+            let placement = Placement { copies, members };
+            need_of_stopped(Health { placement, behind: behind.to_vec(), missing: 0 }, 1).is_some()
+        };
+        assert!(is_needed(3, 5, &[2, 3]) && is_needed(3, 2, &[2]) && is_needed(1, 3, &[]));
+        assert!(!is_needed(3, 3, &[1, 2]) && !is_needed(3, 5, &[2]) && !is_needed(2, 3, &[1]));
+    }
 
     #[test]
     fn a_node_is_needed_while_another_is_behind_or_it_has_the_only_copies() {

@@ -114,6 +114,9 @@ pub enum Change {
     Remove(u64),
     /// To become a read replica. An older program cannot read this, so it never admits one as a voter.
     JoinAsReader,
+    /// Like `Remove`, even if the member is stopped and has the only copies of S3 objects. Only a tool sends it. A
+    /// program below feature level 3 cannot read it, and does not refuse `Remove` for that reason.
+    RemoveLost(u64),
 }
 
 impl Card {
