@@ -144,11 +144,11 @@ impl Maps {
 
     /// Whether a keyspace command may run. After a refusal, the connection is trusted until the next change.
     ///
-    /// A client may scan the nodes one after another, and so be past the node that has taken slots from this one.
-    /// A command that `begins_scan` is therefore also refused after a recent loss of slots.
+    /// A client may ask the nodes one after another, and so be past the node that has taken slots from this one.
+    /// A command is therefore also refused after a recent loss of slots.
     pub(super) fn admits(&self, caller: Caller<'_>, begins_scan: bool, now: Mono) -> bool {
         let is_recent = |change: &Mono| now < change.plus_millis(RECENT_MS);
-        let lost = self.lost.last().map(|(_, at)| *at).filter(|at| begins_scan && is_recent(at));
+        let lost = self.lost.last().map(|(_, at)| *at).filter(is_recent);
         let changed = self.widened.max(lost.unwrap_or(NEVER));
         let MapUse { mut refreshed, refused: was_refused, .. } = *caller.map_use;
         let is_admitted = self.hosts.with(&caller, now, |host| {

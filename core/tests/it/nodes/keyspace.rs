@@ -123,6 +123,24 @@ fn a_client_that_may_lack_a_primary_is_told_to_refresh_its_map() {
     );
 }
 
+/// The client may be past the node that has taken the slots. The set of primaries stays the same.
+#[test]
+fn a_node_that_has_lost_slots_refuses_one_keyspace_command() {
+    let mut cluster = cluster_without_node_2(65);
+    return_node_2(&mut cluster);
+    let lines = ["DBSIZE", "KEYS *", "FLUSHALL", "FLUSHDB"];
+    let clients = lines.map(|_| cluster.connect(2, 0));
+    clients.iter().for_each(|client| drop(whole(&mut cluster, *client, "CLUSTER SLOTS")));
+    let groups = super::leadership::groups(&mut cluster, 2);
+    let group = (16..22).map(pinion_shard::GroupId).find(|group| groups.leads(*group).is_some());
+    assert!(groups.hand_over(group.expect("it leads two")));
+    cluster.run_until(500, |_| false);
+    for (client, line) in clients.into_iter().zip(lines) {
+        assert!(whole(&mut cluster, client, line).starts_with("-CLUSTERDOWN"), "{line}");
+        assert!(!whole(&mut cluster, client, line).starts_with("-CLUSTERDOWN"), "{line}");
+    }
+}
+
 #[test]
 fn a_scan_covers_the_groups_that_its_node_loses_meanwhile() {
     let mut cluster = cluster_without_node_2(64);
