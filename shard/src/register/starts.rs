@@ -319,9 +319,9 @@ impl Starts {
         }
     }
 
-    /// Whether this node has never had a peer, and was not restored from a backup.
-    pub fn may_be_second_cluster(&self) -> bool {
-        self.state().contents.as_ref().is_some_and(|it| it.seen.is_empty() && !it.restored)
+    /// The number of peers that this node remembers. `None` if it was restored from a backup, or cannot tell.
+    pub fn peers_met_unless_restored(&self) -> Option<usize> {
+        self.state().contents.as_ref().filter(|it| !it.restored).map(|it| it.seen.len())
     }
 
     /// Stops the node, now and at every later start.

@@ -122,3 +122,36 @@ fn a_second_cluster_stops_when_the_members_of_the_first_return() {
     std::fs::remove_file(data.join("STARTS")).expect("it was there");
     set_all(&Server::start(&nodes.scratches[0], &flags(0)[..6]), "kept", "alone");
 }
+
+/// M8: a new node joins the second cluster before the members of the first return.
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the test handles files as an operator does")]
+fn a_second_cluster_that_was_joined_stops_too() {
+    let Some(cpus) = cpus(1) else { return };
+    let first = &addresses(37)[0];
+    let addresses = [1, 2, 3, 4].map(|node| first.replace(".1:", &format!(".{node}:")));
+    let scratches = [1, 2, 3, 4].map(|node| Scratch::new(&format!("joined-second-{node}")));
+    let start = |node: usize| {
+        let (flag, own) = (if node == 0 { "--nodes" } else { "--join" }, &addresses[node]);
+        let flags = ["--cores", &cpus, "--memory", "128MiB", "--groups", "1", "--node", own, flag, first];
+        Server::start(&scratches[node], &flags)
+    };
+    let stores = |node: usize, file: &str, text: &str| {
+        let bytes = std::fs::read(scratches[node].path().join("data").join(file)).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).contains(text)
+    };
+    let mut servers = [0, 1, 2].map(start);
+    set_all(&servers[0], "(nil)", "first");
+    eventually(|| (1..3).all(|node| stores(node, "PEERS", first)));
+    servers.iter().for_each(follow);
+    servers.iter_mut().for_each(Server::kill);
+    std::fs::remove_dir_all(scratches[0].path().join("data")).expect("it was there");
+    servers[0] = start(0);
+    let joiner = start(3);
+    set_all(&joiner, "(nil)", "second");
+
+    (1..3).for_each(|node| servers[node] = start(node));
+    eventually(|| stores(0, "STARTS", "has created a second cluster"));
+    assert_ne!(servers[0].wait().0, Some(0));
+    set_all(&servers[1], "first", "again");
+}

@@ -7,7 +7,8 @@
 //! | condition | the case that it excludes |
 //! |---|---|
 //! | the callers have reached a member at this address | a wrong address in their `--nodes` |
-//! | this node has never had a peer | a cluster that others rely on |
+//! | this node created its cluster alone | a member that has joined, or was listed with others |
+//! | that cluster has always had fewer nodes than theirs has voters | the members of a second cluster call the first |
 //! | it is not one of their members, and was not restored from a backup | former members return after a recovery |
 //! | both clusters have the same name | an address that was given to another cluster |
 //! | a majority of their other voting members calls | a forgotten node of a cluster that is gone |
@@ -49,6 +50,16 @@ impl Claims {
     }
 }
 
+/// Whether this node gives way to the cluster of `caller`. The peers that it has met count too, because a node that
+/// has just started may not know its members yet.
+fn may_be_second_cluster(own: &Card, peers_met: usize, caller: &Card) -> bool {
+    let voters = caller.members.iter().filter(|node| !caller.readers.contains(node)).count();
+    own.founders == [own.node]
+        && own.members.len().max(1 + peers_met) < voters
+        && !caller.members.contains(&own.node)
+        && own.other_name(caller).is_none()
+}
+
 impl Links {
     /// Takes the warning that another cluster claims this node's address.
     pub const fn take_claim_warning(&mut self) -> Option<String> {
@@ -76,10 +87,12 @@ impl Links {
             return;
         }
         let (address, node, other) = (own.endpoint(), caller.node, caller.endpoint());
-        let may_be_wrong = own.members == [own.node]
-            && !caller.members.contains(&own.node)
-            && own.other_name(caller).is_none();
-        let register = self.starts.0.as_ref().filter(|it| may_be_wrong && it.starts.may_be_second_cluster());
+        let may_be_wrong = |peers_met| may_be_second_cluster(own, peers_met, caller);
+        let register = self
+            .starts
+            .0
+            .as_ref()
+            .filter(|it| it.starts.peers_met_unless_restored().is_some_and(may_be_wrong));
         if let Some(register) = register.filter(|_| self.claims.add(caller, expected, now)) {
             register.starts.retire(format!(
                 "this node has created a second cluster at {address}: the members of cluster {cluster}, such as {other}, \
@@ -112,6 +125,19 @@ mod tests {
         assert!(!claims.add(&card(3), 1, later), "the first claim has expired");
         assert!(claims.add(&card(2), 1, later));
         assert!(!Claims::default().add(&Card { readers: vec![2], ..card(2) }, 1, now));
+    }
+
+    #[test]
+    fn only_the_creator_of_a_smaller_cluster_gives_way() {
+        let caller = Card { members: vec![7, 8, 9], node: 8, ..card(2) };
+        let own = |members: &[u64]| Card { founders: vec![1], members: members.to_vec(), ..card(1) };
+        assert!(
+            may_be_second_cluster(&own(&[1]), 0, &caller) && may_be_second_cluster(&own(&[1, 2]), 1, &caller)
+        );
+        assert!(!may_be_second_cluster(&own(&[1, 2, 3]), 0, &caller), "both have the same size");
+        assert!(!may_be_second_cluster(&own(&[1]), 2, &caller), "it has not read its members yet");
+        assert!(!may_be_second_cluster(&Card { founders: vec![1, 2], ..own(&[1, 2]) }, 1, &caller));
+        assert!(!may_be_second_cluster(&own(&[1, 2]), 1, &Card { readers: vec![9], ..caller }));
     }
 
     #[test]
