@@ -313,7 +313,8 @@ impl Starts {
         if let Some(lack) = lack.filter(|_| !planted::is("older-copy-admitted")) {
             self.retire(format!(
                 "this data directory is an older copy, or one of its disks is: node {:012x} has seen {lack}. It could \
-                 erase acknowledged writes. Put the newest files back, or start with an empty directory and --join {:012x}",
+                 erase acknowledged writes. Start with an empty directory, empty disks and --join {:012x}. Only a node \
+                 without other disks can get its newest directory back instead",
                 peer.0, own.0
             ));
         }

@@ -47,6 +47,8 @@ fn assert_refused_by_node_2(cluster: &mut Cluster, old: usize) {
     cluster.restart(2);
     let why = exit_of(cluster, old);
     assert!(why.contains("older copy"), "{why}");
+    // This start has outdated the newest copy of a further disk.
+    assert!(why.contains("Only a node without other disks can"), "{why}");
     cluster.restart(1 - old);
     let client = cluster.connect(2, 0);
     assert_eq!(settled(cluster, client, "INCR k"), ":11\r\n");
