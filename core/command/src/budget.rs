@@ -7,4 +7,4 @@ mod account;
 pub mod ledger;
 pub mod usage;
 
-pub use account::Account;
+pub use account::{Account, exceeds_maxmemory};

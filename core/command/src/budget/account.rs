@@ -4,7 +4,8 @@
 //! reservation grew or shrank, and the turn passes that limit to the groups.
 //!
 //! Under `maxmemory`, the memtables and the cache use only a fraction of their reservations. The fraction
-//! makes them fit into what the buffers and the requests leave. Writes are refused only if nothing is left.
+//! makes them fit into what the buffers and the requests leave. Writes are refused only if the requests alone
+//! exceed the limit, because a refusal frees no fixed buffer.
 
 use pinion_shard::CoreId;
 use pinion_wal::Mono;
@@ -18,6 +19,14 @@ const WHOLE: u64 = 1 << 16;
 const ROW_BYTES_MIN: u64 = 12 << 20;
 /// The memory of requests counts in steps of this part of `maxmemory`, so that the limits change rarely.
 const STEP_PART: u64 = 16;
+/// A lower `maxmemory` refuses all writes, as in an empty Redis. Test suites provoke `OOM` that way.
+const MAXMEMORY_MIN: u64 = 1 << 20;
+
+/// Whether writes are refused while requests and replies hold `used_bytes`.
+#[must_use]
+pub const fn exceeds_maxmemory(maxmemory: u64, used_bytes: u64) -> bool {
+    maxmemory > 0 && (used_bytes > maxmemory || maxmemory < MAXMEMORY_MIN)
+}
 
 /// The reservations of one core. The connections hold those for input and output.
 pub struct Account {
@@ -57,7 +66,7 @@ impl Account {
         }
     }
 
-    /// Compares the usage of the node, plus its fixed buffers, with `maxmemory`. 0 means no limit.
+    /// Compares the usage of the node with `maxmemory`. 0 means no limit. The fixed buffers take only from the rows.
     /// Returns whether the limits of the memtables and the cache have changed.
     #[inline]
     pub fn follow_maxmemory(&mut self, maxmemory: u64, buffer_bytes: u64) -> bool {
@@ -65,7 +74,7 @@ impl Account {
         self.out_of_memory = false;
         if maxmemory > 0 {
             let (used_bytes, step_bytes) = (self.share.of_all(), maxmemory.div_ceil(STEP_PART));
-            self.out_of_memory = buffer_bytes + used_bytes > maxmemory;
+            self.out_of_memory = exceeds_maxmemory(maxmemory, used_bytes);
             let left_bytes = maxmemory.saturating_sub(buffer_bytes + used_bytes / step_bytes * step_bytes);
             // The last quarter covers one step, and memtables that exceed their limit before a flush.
             let row_bytes = (left_bytes / 4 * 3 / self.cores).max(ROW_BYTES_MIN);
@@ -147,7 +156,8 @@ mod tests {
         let unlimited = settle(0, 0);
         assert_eq!(settle(200, 0), (138, false));
         assert_eq!(settle(200, 100), (63, false));
-        assert_eq!(settle(200, 190), (24, true));
+        assert_eq!(settle(15, 0), (24, false), "the fixed buffers refuse no write");
+        assert_eq!([settle(200, 190), settle(200, 201)], [(24, false), (24, true)]);
         assert_eq!([settle(4_096, 0), settle(0, 190)], [unlimited; 2]);
     }
 }

@@ -580,7 +580,8 @@ pub const SETTINGS: &[Setting] = &[
         "BYTES",
         "0",
         "Flush memtables and shrink caches to keep memory use below this, such as 512mb. Commands that add \
-         data are refused only if buffers and requests alone exceed it. No key is evicted. 0 means no limit",
+         data are refused only if requests and replies alone exceed it, or it is below 1mb. \
+         No key is evicted. 0 means no limit",
     )
     .reloads(),
     setting(

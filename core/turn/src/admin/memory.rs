@@ -2,6 +2,7 @@
 //!
 //! Nobody counts keys (see [`crate::admin::info`]), and the allocator is not asked: fields about them are left out, not guessed.
 
+use pinion_command::budget::exceeds_maxmemory;
 use pinion_command::protocol::resp::Encoder;
 use pinion_host::observe::metrics::Counters;
 
@@ -58,10 +59,10 @@ impl Memory {
         self.buffers + self.memtables + self.cache + self.proposals + self.clients
     }
 
-    /// What no flush or eviction frees. Writes are refused while it exceeds `maxmemory`.
+    /// What requests and replies hold. Writes are refused while it exceeds `maxmemory`.
     #[must_use]
     pub const fn counted(&self) -> u64 {
-        self.used() - self.rows()
+        self.proposals + self.clients
     }
 
     const fn rows(&self) -> u64 {
@@ -83,7 +84,7 @@ impl Memory {
         add("used_memory_overhead", self.used() - self.rows());
         add("used_memory_startup", self.buffers);
         add("used_memory_dataset", self.rows());
-        add("mem_not_counted_for_evict", self.rows());
+        add("mem_not_counted_for_evict", self.used() - self.counted());
         add("mem_clients_normal", self.clients);
         add("mem_clients_slaves", 0);
         add("mem_aof_buffer", self.proposals);
@@ -150,9 +151,9 @@ impl Memory {
     #[must_use]
     pub fn doctor(&self) -> String {
         let mut found = Vec::new();
-        if self.limit > 0 && self.counted() > self.limit {
+        if exceeds_maxmemory(self.limit, self.counted()) {
             found.push(format!(
-                "Writes are refused: buffers and requests use {}, and maxmemory is {}. Raise it with CONFIG SET maxmemory, or set it \
+                "Writes are refused: requests and replies use {}, and maxmemory is {}. Raise it with CONFIG SET maxmemory, or set it \
                  to 0: rows go to the disk and need no limit of their own.",
                 human(self.counted()),
                 human(self.limit)
@@ -218,8 +219,8 @@ mod tests {
         assert!(BUSY.doctor().contains("Nothing about"), "{}", BUSY.doctor());
         let cases = [
             (
-                Memory { limit: 9 << 20, ..BUSY },
-                "Writes are refused: buffers and requests use 10.00M, and maxmemory is 9.00M",
+                Memory { limit: 8 << 20, ..BUSY },
+                "Writes are refused: requests and replies use 9.00M, and maxmemory is 8.00M",
             ),
             (Memory { clients: 60 << 20, ..BUSY }, "Clients hold 60.00M"),
             (Memory { resident: 300 << 20, ..BUSY }, "more than the 256.00M"),
@@ -229,8 +230,8 @@ mod tests {
             let text = memory.doctor();
             assert!(text.contains(expected) && text.lines().count() == 1, "{text}");
         }
-        // The memtables and the cache do not count, because they shrink.
-        assert!(Memory { limit: 10 << 20, ..BUSY }.doctor().contains("Nothing about"));
+        // The memtables and the cache do not count, because they shrink. Nor do the fixed buffers.
+        assert!(Memory { limit: 9 << 20, ..BUSY }.doctor().contains("Nothing about"));
     }
 
     #[test]
