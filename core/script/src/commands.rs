@@ -7,7 +7,7 @@ use pinion_command::acl::{Denied, Users};
 use pinion_command::command::transaction::{Source, has_no_effect, lists_keys, step_of};
 use pinion_command::command::{
     Action, COUNT, Client, CommandError, CommandId, Databases, Label, Local, PubSubAsk, Server, Space, TABLE,
-    answer, find, key_uses, resolve,
+    answer, find, key_uses, resolve, sort_in_script,
 };
 use pinion_command::protocol::resp::{Encoder, Protocol, Request};
 use pinion_shard::part::{Part, reply_of};
@@ -173,6 +173,9 @@ impl<'a> Commands<'a> {
                 request.name(),
                 " command is not allowed with BLOCK option from scripts",
             )),
+            (command, _) if matches!(command.spec().name, "sort" | "sort_ro") => {
+                Ok((command, sort_in_script(request)?))
+            }
             resolved => Ok(resolved),
         }
     }

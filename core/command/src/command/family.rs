@@ -40,6 +40,7 @@ pub(super) use json::JSON_TOO_LARGE;
 pub use module::{MODULES, answer_module};
 pub use restore::Restore;
 pub use script::{Callee, NO_SCRIPT, ScriptAsk};
+pub use sort::sort_in_script;
 
 use super::table::{EMPTY, Spec};
 

@@ -48,7 +48,7 @@ pub use encode::encode;
 pub use error::{CommandError, text};
 pub use family::{
     BetweenDatabases, BitField, Callee, Databases, MODULES, NO_SCRIPT, Restore, ScriptAsk, answer_module,
-    scan_pattern,
+    scan_pattern, sort_in_script,
 };
 pub use label::{FAMILIES, Label, latency_families};
 pub use later::LATER;

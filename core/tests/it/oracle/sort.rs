@@ -168,6 +168,22 @@ fn a_stored_sort_sees_earlier_writes_to_the_keys_of_its_pattern() {
 }
 
 #[test]
+fn a_script_gets_an_unsorted_set_in_byte_order() {
+    check(
+        &mut node(1),
+        &[
+            ("sadd set q w e r 10 9", "6"),
+            ("rpush list q w e", "3"),
+            ("eval return(redis.call('sort','set','by','nosort','limit',0,3)) 0", "[10 9 e]"),
+            ("eval return(redis.call('sort_ro','set','by','nosort','desc')) 0", "[w r q e 9 10]"),
+            ("eval return(redis.call('sort','list','by','nosort')) 0", "[q w e]"),
+            ("sort set by nosort store target", "6"),
+            ("lrange target 0 -1", "[10 9 e q r w]"),
+        ],
+    );
+}
+
+#[test]
 fn patterns_read_keys_of_other_groups() {
     check(
         &mut node(4),

@@ -70,6 +70,18 @@ fn target(request: &Request<'_>) -> Vec<KeyUse> {
 
 /// Parses SORT or SORT_RO. Patterns need a user that `may_read_all_keys`.
 pub(in crate::command) fn parse(request: Request<'_>, may_read_all_keys: bool) -> Parsed<'_> {
+    parse_for(request, may_read_all_keys, false)
+}
+
+/// Parses a permitted SORT or SORT_RO of a script. As in Redis, a script never sees the arbitrary order of a set.
+///
+/// # Errors
+/// If the arguments are invalid.
+pub fn sort_in_script(request: Request<'_>) -> Result<Action<'_>, CommandError<'_>> {
+    parse_for(request, true, true)
+}
+
+fn parse_for(request: Request<'_>, may_read_all_keys: bool, is_in_script: bool) -> Parsed<'_> {
     // These errors discard a transaction. Otherwise its keys would go unchecked if the user gained
     // the permission before EXEC.
     let allow = |denial| may_read_all_keys.then_some(()).ok_or(CommandError::Unsupported(denial));
@@ -104,6 +116,7 @@ pub(in crate::command) fn parse(request: Request<'_>, may_read_all_keys: bool) -
             _ => return Err(CommandError::Syntax),
         }
     }
+    order.is_alpha |= is_in_script && !order.sorts;
     let (key, buffer) = (key(&request)?, &mut Vec::new());
     let gets = Sequence::pack(gets, buffer);
     Ok(match target {

@@ -17,6 +17,7 @@ use super::{Argument, Piece, Sequence};
 use crate::command::tx::{Class, Done, Gradual, Need, Stop, Tx};
 use crate::encoding::part::Part;
 use crate::limits::{KEY_BYTES_MAX, OFFLOAD_BYTES_MIN};
+use crate::members::Level;
 use crate::{Key, KeyType, Malformed, ReplyError};
 
 /// The memory that a held element or result takes besides its bytes.
@@ -43,7 +44,8 @@ pub struct Order<'a> {
     pub sorts: bool,
     /// Where the weights are. Without it, an element is its own weight.
     pub by: Option<Pattern<'a>>,
-    /// Whether weights compare as bytes instead of as numbers.
+    /// Whether weights compare as bytes instead of as numbers. From exec level 3 on, it orders a set even without
+    /// `sorts`.
     pub is_alpha: bool,
     /// Whether the order is reversed.
     pub is_descending: bool,
@@ -271,8 +273,9 @@ async fn open<'s, 'k: 's>(
     let kind = tx.find(key, Need::Head).await?.live()?.map(|row| row.kind);
     let (len, source) = match kind {
         Some(KeyType::Set) => {
-            // Like Redis, never store the arbitrary order of a set.
-            if stores && !order.sorts {
+            // Like Redis, never store the arbitrary order of a set. A script avoids it with `is_alpha`.
+            let has_level = tx.context().env.level >= Level::RELEASE_0_4.exec_level();
+            if !order.sorts && (stores || order.is_alpha && has_level) {
                 *order = Order { sorts: true, by: None, is_alpha: true, ..*order };
             }
             let set = set.insert(Set::open(tx, key).await?);
