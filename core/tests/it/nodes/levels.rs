@@ -191,6 +191,7 @@ fn new_commands_wait_for_the_last_upgrade() {
     restart_with(&mut cluster, 2, 2);
     assert!(cluster.run_until(2 * MILLIS, |cluster| cluster.serves() && in_force(cluster) == [2; 3]));
     assert_eq!(settled(&mut cluster, client, "JSON.SET k $ 1"), "+OK\r\n");
+    assert_eq!(settled(&mut cluster, client, "JSON.GET k $ $"), "$9\r\n{\"$\":[1]}\r\n");
     assert_eq!(settled(&mut cluster, client, "ZINCRBY z 0 a"), "$3\r\n0.1\r\n");
 }
 

@@ -87,7 +87,7 @@ impl JsonGet<'_> {
         let (is_single, is_object) = (paths.iter().all(|path| path.is_legacy), paths.len() > 1);
         let (mut text, mut seen) = (Vec::new(), BTreeSet::new());
         for &path in paths {
-            if is_object && stored.follows_redis && !seen.insert(path.text) {
+            if is_object && !seen.insert(path.text) {
                 continue;
             }
             if is_object {
