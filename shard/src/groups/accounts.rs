@@ -46,6 +46,9 @@ pub(super) struct Keeper {
     published: Option<Arc<Accounts>>,
     /// When that version was first published.
     published_at: Mono,
+    /// The version of the member list in group 0, and when this process first saw it.
+    members_version: u64,
+    members_changed_at: Option<Mono>,
     /// The version by which all threads of the node judge new requests.
     installed: u64,
     /// The version that all cores have also applied to their blocked clients.
@@ -151,6 +154,7 @@ impl Groups {
     #[inline(never)]
     fn follow_accounts(&mut self) {
         self.publish_accounts();
+        self.follow_member_list();
         self.store_accounts();
         if self.keeper.enforced < self.keeper.installed {
             self.keeper.enforced = self.env.peers.register.accounts.enforced(self.env.layout.cores);
@@ -162,6 +166,15 @@ impl Groups {
         self.end_service_without_lease();
         if self.env.peers.register.accounts.has_import() {
             self.import_files();
+        }
+    }
+
+    /// A removed member got its last lease before its removal was committed, and so before this node saw that.
+    fn follow_member_list(&mut self) {
+        let Some(is_everywhere) = self.applied_accounts().map(|it| it.is_everywhere) else { return };
+        let version = self.members[0].group.configuration.members.version;
+        if std::mem::replace(&mut self.keeper.members_version, version) != version && is_everywhere {
+            self.keeper.members_changed_at = Some(self.env.now.mono);
         }
     }
 
@@ -236,6 +249,7 @@ impl Groups {
     pub(super) fn grant_lease(&mut self, request: LeaseRequest) {
         let (now, node) = (self.env.now.mono, NodeId(request.node));
         let Some(accounts) = self.applied_accounts().cloned() else { return };
+        self.follow_member_list();
         let group = &self.members[0].group;
         let members = &group.configuration.members;
         if !group.holds_lease(now) || !members.has(node) {
@@ -245,7 +259,9 @@ impl Groups {
         self.keeper.grants.take_if(|grants| grants.term != term);
         let is_published = self.keeper.published.as_ref().is_some_and(|it| it.version == accounts.version);
         let newest = (accounts.version, if is_published { self.keeper.published_at } else { now });
-        let grants = self.keeper.grants.get_or_insert_with(|| Grants::new(term, nodes(), newest, now));
+        let grants = self.keeper.grants.get_or_insert_with(|| {
+            Grants::new(term, nodes(), newest, now).with_former_member(self.keeper.members_changed_at)
+        });
         // A committed entry may hold a newer version, which a follower has applied already.
         let is_granted =
             request.installed == accounts.version && group.machine.applied().index >= group.node.committed();

@@ -126,6 +126,24 @@ fn a_blocked_client_on_another_node_takes_nothing_after_a_revocation() {
     }
 }
 
+/// O12
+#[test]
+fn a_new_leader_waits_for_the_lease_of_a_removed_member() {
+    let mut scene = scene(909);
+    let leader = scene.catalog_leader();
+    let (victim, heir) = ((leader + 1) % 3, (leader + 2) % 3);
+    scene.cluster.dismiss(victim);
+    let is_removed = |cluster: &mut Cluster| groups(cluster, heir).cluster_members().all().count() == 2;
+    assert!(scene.cluster.run_until(MILLIS, is_removed));
+    scene.pass(500);
+    scene.isolate(victim, 10 * MILLIS);
+    assert!(groups(&mut scene.cluster, leader).hand_over(CATALOG_GROUP));
+    assert!(scene.cluster.run_until(2_000, |cluster| groups(cluster, heir).leads(CATALOG_GROUP).is_some()));
+    assert_eq!(scene.ask(heir, "ACL DELUSER app"), ":1");
+    let now = scene.cluster.local(victim, scene.cluster.now());
+    assert!(groups(&mut scene.cluster, victim).register().accounts.lease_end() <= now);
+}
+
 /// O8
 #[test]
 fn elections_do_not_prolong_the_wait_for_an_isolated_node() {

@@ -7,6 +7,9 @@ use pinion_wal::{Mono, Term};
 use crate::catalog::accounts::ACCOUNT_LEASE_MS;
 use crate::{NodeId, planted};
 
+/// No node has this id.
+const FORMER_MEMBER: NodeId = NodeId(0);
+
 #[derive(Default)]
 struct Holder {
     /// The version that the node has installed and stored. It will not use an older one again.
@@ -35,6 +38,13 @@ impl Grants {
         let members = members.filter(|_| !planted::is("earlier-user-leases-forgotten"));
         let holders = members.map(|node| (node, Holder { stored: 0, leases: leases.into() })).collect();
         Self { term, holders }
+    }
+
+    /// Assumes that a member was removed by this time. It may hold a lease on any version, and confirms none.
+    pub fn with_former_member(mut self, removed_by: Option<Mono>) -> Self {
+        let leases = removed_by.map(|at| (0, at.plus_millis(ACCOUNT_LEASE_MS))).into_iter().collect();
+        self.holders.insert(FORMER_MEMBER, Holder { stored: 0, leases });
+        self
     }
 
     /// Notes a request, and the version of the lease that it gets.
