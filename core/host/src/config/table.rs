@@ -531,7 +531,7 @@ pub const SETTINGS: &[Setting] = &[
         "cluster-announce-ip",
         Kind::Address,
         "ADDR",
-        "the address that the client connected to",
+        "the IP address of node; without one, the address that the client connected to",
         "Address to announce to Redis Cluster clients",
     ),
     setting(

@@ -73,7 +73,12 @@ const COUNTERS: &[Shown] = &[
         "Connections closed because memory for incomplete requests was full",
     ),
     (|of| of.clients_cut, Total, "clients_cut", "Connections closed for leaving too many replies unread"),
-    (|of| of.clients_blocked, Now, "clients_blocked", "Clients in WAIT, or held back by CLIENT PAUSE"),
+    (
+        |of| of.clients_blocked,
+        Now,
+        "clients_blocked",
+        "Clients in a blocking command or WAIT, or held back by CLIENT PAUSE",
+    ),
     (|of| of.turns_stalled, Total, "turns_stalled", "Event loop turns longer than 1 ms"),
     (|of| of.turns, Total, "turns", "Turns"),
     (|of| of.input_held_bytes, Now, "input_held_bytes", "Bytes of incomplete commands"),

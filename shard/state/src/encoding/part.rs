@@ -21,8 +21,8 @@
 //! | 16, `u32`, that many bytes | nothing is available; the operation to attempt next |
 //! | 17, `u32`, that many bytes | the request was not executed; its keyspace and operation |
 //!
-//! Numbers are little endian. Parts travel between nodes, but are never stored. Tags above 4 occur
-//! only in replies to operations.
+//! Numbers are little endian. Parts travel between nodes, and receipts and the reply cache store them.
+//! Tags above 4 occur only in replies to operations.
 
 use crate::{Reply, ReplyError};
 
