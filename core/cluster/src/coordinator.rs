@@ -39,7 +39,7 @@ use pinion_shard::{CoreId, GroupId, Keyspace, ReplyError, ReplyTo};
 use pinion_wal::{Mono, planted};
 use pipelines::Pipelines;
 pub use pipelines::Position;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use suspects::Suspects;
 
 /// The batches of one lane that may run at the same time.
@@ -456,12 +456,7 @@ impl Coordinator {
                 self.running.remove(at.expect("a batch runs until it has ended"));
             counters.keyspace_hits += lookups[0];
             counters.keyspace_misses += lookups[1];
-            if let Lane::Retries { are_reads, .. } = lane
-                && verdicts.iter().any(|verdict| matches!(verdict.result, Some(Ok(_))))
-            {
-                self.reunite_pipelines(lane, if are_reads { Lane::Reads } else { Lane::Writes });
-            }
-            let (mut has_gaps, mut delayed) = (false, Vec::new());
+            let (mut has_gaps, mut delayed, mut recovered) = (false, Vec::new(), FxHashSet::default());
             for mut verdict in verdicts {
                 // Most jobs end in the order of their arrival.
                 let at = match self.queue.front() {
@@ -494,6 +489,9 @@ impl Coordinator {
                     if queued.position != Position::Unordered && pipelines::stops_pipeline(&reply) {
                         failed.entry(queued.conn).or_insert(queued.number);
                     }
+                    if matches!(lane, Lane::Retries { .. }) && reply.is_ok() {
+                        recovered.insert(queued.conn);
+                    }
                     finished.push(Finished { to: queued.to, reply });
                     self.queued_bytes -= queued.job.bytes;
                     queued.has_ended = true;
@@ -506,6 +504,9 @@ impl Coordinator {
             }
             if has_gaps {
                 self.queue.retain(|queued| !queued.has_ended);
+            }
+            if !recovered.is_empty() {
+                self.reunite_pipelines(lane, &recovered);
             }
             self.next_start = (!self.queue.is_empty()).then_some(now);
         }

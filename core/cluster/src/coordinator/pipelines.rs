@@ -99,12 +99,14 @@ impl Coordinator {
         });
     }
 
-    /// Returns the later jobs of pipelines to their `usual` lane, after the group of `lane` has served again.
-    /// A batch ends at the first job of another lane, so each change of lanes would cost a commit.
+    /// Takes the later jobs of these clients out of the lane in which a retry of theirs has succeeded. A batch
+    /// ends at a client's first job of another lane, so each change of lanes would cost a commit.
     #[cold]
-    pub(super) fn reunite_pipelines(&mut self, lane: Lane, usual: Lane) {
-        let later = self.queue.iter_mut().filter(|it| it.lane == lane && it.position == Position::Later);
-        later.filter(|it| !it.is_running).for_each(|queued| queued.lane = usual);
+    pub(super) fn reunite_pipelines(&mut self, lane: Lane, clients: &FxHashSet<Client>) {
+        let usual =
+            if matches!(lane, Lane::Retries { are_reads: true, .. }) { Lane::Reads } else { Lane::Writes };
+        let later = self.queue.iter_mut().filter(|it| it.lane == lane && clients.contains(&it.conn));
+        later.for_each(|queued| queued.lane = usual);
     }
 
     /// Lets the held jobs wait. That time does not count against their timeouts.

@@ -138,6 +138,18 @@ fn later_writes_are_refused_after_a_failed_write_until_the_pipeline_ends() {
     }
 }
 
+/// T15: only the commands of the same run may succeed after a failed one.
+#[test]
+fn a_relaxed_write_does_not_pass_a_refused_one() {
+    let (mut cluster, client, near, (other, far)) = scene(715);
+    pipeline(&mut cluster, client, "CONFIG SET request-timeout 50; PINION ORDER RELAXED");
+    (0..3).for_each(|node| cluster.cut(other, node, 600));
+    cluster.reset(other);
+    cluster.run_until(10, |_| false);
+    let found = pipeline(&mut cluster, client, &format!("INCR {far}; INCR {near}; DEL {near}; INCR {near}"));
+    assert_eq!(Vec::from_iter(found.iter().map(is_refusal)), [true, false, true, true], "{found:?}");
+}
+
 /// T15: a client sends a long pipeline in pieces, and reads only after the last one.
 #[test]
 fn a_failed_pipeline_stays_refused_while_its_rest_arrives() {

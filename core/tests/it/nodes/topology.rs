@@ -162,17 +162,19 @@ fn slots_stay_covered_while_a_node_fails_and_returns() {
 #[test]
 fn a_node_in_a_minority_reports_failure_and_answers_clusterdown() {
     let mut cluster = start_announcing(97, |_| Advertising::default());
+    let assert_refused = |cluster: &mut Cluster, line: &str| {
+        assert_eq!(told(cluster, [line])[0].join(" "), "-CLUSTERDOWN The cluster is down", "{line}");
+    };
     let is_down = |cluster: &mut Cluster| {
         let view = View::of(cluster);
         assert_eq!((view.is_ok(), view.number("slots_fail")), (false, 16_384), "{view:?}");
         for key in (0..GROUPS).map(key_in) {
-            let lines = ["GET", "INCR", "HGETALL", "WATCH"].map(|command| format!("{command} {key}"));
-            for reply in told(cluster, lines.each_ref().map(String::as_str)) {
-                assert_eq!(reply.join(" "), "-CLUSTERDOWN The cluster is down");
+            for command in ["GET", "INCR", "HGETALL", "WATCH"] {
+                assert_refused(cluster, &format!("{command} {key}"));
             }
         }
-        for reply in told(cluster, ["FLUSHALL", "DBSIZE", "SCAN 0", "KEYS *", "RANDOMKEY"]) {
-            assert_eq!(reply.join(" "), "-CLUSTERDOWN The cluster is down");
+        for line in ["FLUSHALL", "DBSIZE", "SCAN 0", "KEYS *", "RANDOMKEY"] {
+            assert_refused(cluster, line);
         }
         view.flags
     };

@@ -256,9 +256,8 @@ impl<O: Owner> Core<O> {
     ) -> bool {
         let connection = self.connections.router.conns.get_mut(conn);
         let Some(connection) = connection.filter(|it| it.order.failed != Failed::None) else { return false };
-        connection.order.later_bytes += request_bytes(request);
-        let (is_broken, label) = (connection.order.is_broken_for(run), connection.session.last);
-        let is_refused = is_broken
+        let label = connection.session.last;
+        let is_refused = connection.order.follow_failure(run, request_bytes(request))
             && match action {
                 // An EXEC without a valid block fails by itself.
                 Action::Transaction(TransactionAsk::Exec) => {

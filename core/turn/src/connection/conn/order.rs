@@ -31,13 +31,15 @@ pub enum Run {
     Gateway,
 }
 
-/// The commands of a pipeline that have ended in an [outage](is_outage).
+/// Whether a command of a pipeline has ended in an [outage](is_outage).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Failed {
     #[default]
     None,
-    Of(Label),
-    OfSeveralCommands,
+    /// Only commands of the current relaxed run have. The rest of that run may still succeed.
+    InRelaxedRun,
+    /// All later writes are refused.
+    Pipeline,
 }
 
 /// The order of one connection.
@@ -56,7 +58,7 @@ pub struct Order {
     /// When the failed pipeline ends, unless more of it arrives. `None` while nothing has followed the failure.
     quiet_at: Option<Mono>,
     /// The bytes of the commands that have followed since `quiet_at` was set.
-    pub later_bytes: usize,
+    later_bytes: usize,
 }
 
 /// How far the error of a failed command has come.
@@ -77,13 +79,13 @@ impl Order {
         self.has_waited || self.batch_credit > 0 || self.failed != Failed::None
     }
 
-    /// Whether an earlier command has failed that a command of `run` must follow.
-    pub fn is_broken_for(&self, run: Run) -> bool {
-        match (self.failed, run) {
-            (Failed::None, _) | (_, Run::Gateway) => false,
-            (Failed::Of(failed), Run::Relaxed(label)) if failed == label => false,
-            _ => !planted::is("failed-write-ignored"),
+    /// Notes a command of `run` that follows a failure. Returns whether it must not write.
+    pub fn follow_failure(&mut self, run: Run, bytes: usize) -> bool {
+        self.later_bytes += bytes;
+        if !self.continues(run) {
+            self.failed = Failed::Pipeline;
         }
+        self.failed == Failed::Pipeline && run != Run::Gateway && !planted::is("failed-write-ignored")
     }
 
     /// Notes that so many bytes of held input were parsed.
@@ -121,10 +123,11 @@ impl Connection {
     /// delete what it should have returned.
     #[cold]
     pub(crate) fn note_outage(&mut self, label: Label, place: Place) {
-        let Order { failed, last_failure, later_bytes, .. } = &mut self.order;
+        let Order { run, failed, last_failure, later_bytes, .. } = &mut self.order;
         *later_bytes += usize::from(*failed != Failed::None);
-        let is_only = [Failed::None, Failed::Of(label)].contains(failed);
-        *failed = if is_only { Failed::Of(label) } else { Failed::OfSeveralCommands };
+        // Behind a fence, jobs of other runs may have followed.
+        let is_in_run = *run == Run::Relaxed(label) && self.fence.is_none() && *failed != Failed::Pipeline;
+        *failed = if is_in_run { Failed::InRelaxedRun } else { Failed::Pipeline };
         *last_failure = Failure::Unsent(place);
     }
 
