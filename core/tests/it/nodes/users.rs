@@ -191,6 +191,20 @@ fn a_deleted_user_cannot_create_itself_again() {
     assert_eq!(scene.ask(0, "ACL USERS"), "*1 default");
 }
 
+#[test]
+fn a_new_user_waits_for_a_node_that_lags() {
+    let mut scene = scene(912);
+    scene.isolate(2, 10 * MILLIS);
+    assert_eq!(scene.ask(0, "ACL SETUSER late on >secret +@all"), "+OK");
+    let logins = ["AUTH late secret", "HELLO 2 AUTH late secret"].map(|login| scene.send(2, login));
+    scene.pass(100);
+    scene.cluster.mend();
+    for login in logins {
+        let reply = scene.replies(login).expect("the node runs");
+        assert!(!reply.starts_with('-'), "{reply}");
+    }
+}
+
 /// O12
 #[test]
 fn a_deleted_user_cannot_log_in_after_a_power_cut() {
@@ -201,7 +215,7 @@ fn a_deleted_user_cannot_log_in_after_a_power_cut() {
         scene.cluster.restart(node);
         scene.pass(100);
         let replies = scene.ask(node, "AUTH admin secret, AUTH app old");
-        assert!(replies.starts_with("+OK -WRONGPASS"), "{replies}");
+        assert!(replies.starts_with("+OK -TRYAGAIN"), "{replies}");
         scene.cluster.crash(node, Pattern::Nothing);
     }
 }

@@ -1,10 +1,11 @@
 //! Keeps a member from serving data while it cannot know that its users are current.
 //!
-//! Logins and status reports go on. Commands on data and admin commands wait for the lease, for at most `request-timeout`.
+//! Valid logins and status reports go on. Other logins, commands on data and admin commands wait for the lease, for
+//! at most `request-timeout`.
 
 use pinion_cluster::cluster::owner::Owner;
 use pinion_command::acl::{DEFAULT, shared};
-use pinion_command::command::{Action, ClientAsk, CommandError, CommandId, Label, PubSubAsk};
+use pinion_command::command::{Action, ClientAsk, CommandError, CommandId, Label, Local, PubSubAsk};
 use pinion_command::protocol::resp::Request;
 use pinion_host::ConnId;
 use pinion_wal::Mono;
@@ -65,6 +66,17 @@ fn needs_lease(action: &Action<'_>) -> bool {
         )
 }
 
+/// The user and the password of a login.
+fn login_of<'a>(action: &Action<'_>, request: &Request<'a>) -> Option<(&'a [u8], &'a [u8])> {
+    let at = match action {
+        Action::Local(Local::Auth) if request.len() == 2 => return Some((DEFAULT, request.arg(1))),
+        Action::Local(Local::Auth) => 0,
+        Action::Local(Local::Hello) => request.args(0).position(|it| it.eq_ignore_ascii_case(b"auth"))?,
+        _ => return None,
+    };
+    request.get(at + 1).zip(request.get(at + 2))
+}
+
 impl<O: Owner> Core<O> {
     /// Call it before the core looks at the users, because the lease covers only what was published before it.
     #[inline]
@@ -112,7 +124,10 @@ impl<O: Owner> Core<O> {
     ) -> Option<Flow> {
         let spec = Label::of(command, request).spec();
         let is_admin = spec.is_some_and(|spec| spec.has_flag("admin") && !WITHOUT_LEASE.contains(&spec.name));
-        let must_wait = needs_lease(action) || is_admin && !self.is_local_operator(conn);
+        // The user or its password may be new. Clients do not retry after WRONGPASS.
+        let is_unknown_login = login_of(action, request)
+            .is_some_and(|(user, password)| self.access.users.authenticate(user, password).is_none());
+        let must_wait = needs_lease(action) || is_unknown_login || is_admin && !self.is_local_operator(conn);
         let connection = self.connections.router.conns.get_mut(conn).filter(|_| must_wait)?;
         let now = self.clock.now.mono;
         let known = connection.lease_deadline.filter(|at| now < at.plus_millis(2 * RECHECK_MS));
