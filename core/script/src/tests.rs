@@ -270,13 +270,14 @@ fn a_call_tells_whether_its_reply_is_used() {
     }
 }
 
+/// The expected order is that of Redis 7.0, which also hashes all bytes.
 #[test]
-fn long_keys_of_a_table_keep_the_order_of_unmodified_lua() {
+fn long_keys_of_a_table_have_the_order_of_redis() {
     let script = "local set, order = {}, {}
         for i = 1, 12 do set[string.rep(i .. ':', 3 * i * i)] = i end
         for _, i in pairs(set) do order[#order + 1] = i end
         return {ok = table.concat(order, ' ')}";
-    assert_eq!(reply(&Engine::default(), script), "+6 2 4 7 3 12 10 1 11 9 8 5\r\n");
+    assert_eq!(reply(&Engine::default(), script), "+8 5 12 4 3 11 2 6 10 7 9 1\r\n");
 }
 
 #[test]

@@ -426,18 +426,3 @@ fn a_call_of_replaced_code_is_caught() {
     pinion_core::planted::assert_caught("stale-libraries-reused", &[test]);
     pinion_core::planted::assert_caught("assumption-unchecked", &[test]);
 }
-
-/// The expected order is that of Redis 7.0. A hash of only some bytes would put all these keys into one chain.
-#[test]
-fn a_table_places_long_keys_by_all_their_bytes() {
-    let script = "
-        local keys, order = {}, {}
-        for i = 1, 9 do keys[i .. string.rep('x', 99)] = i end
-        for _, i in pairs(keys) do order[#order + 1] = i end
-        return table.concat(order)";
-    let mut cluster = start_alone(713, 1);
-    let client = cluster.connect(0, 0);
-    cluster.send(client, &request(&[b"EVAL", script.as_bytes(), b"0"]));
-    let replies = super::order::replies(&mut cluster, client, 1);
-    assert_eq!(format!("{replies:?}"), r#"["769813254"]"#);
-}

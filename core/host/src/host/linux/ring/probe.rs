@@ -21,6 +21,7 @@ const OPERATIONS: &[(&str, u8)] = &[
     ("read", opcode::Read::CODE),
     ("read into a registered buffer", opcode::ReadFixed::CODE),
     ("receive", opcode::RecvMulti::CODE),
+    ("receive once", opcode::Recv::CODE),
     ("receive with a timestamp", opcode::RecvMsgMulti::CODE),
     ("renameat", opcode::RenameAt::CODE),
     ("send", opcode::Send::CODE),
