@@ -565,6 +565,13 @@ impl Queued {
         let (declared, now) = (&mut self.job.declared, link.now());
         declared.merge(&verdict.touched);
         match abort {
+            // A read needs no space. It has only shared the batch of some writes.
+            Abort::Refused(ReplyError::NoSpace) | Abort::Unavailable(_, ReplyError::NoSpace)
+                if self.job.is_shared
+                    && matches!(self.lane, Lane::Writes | Lane::Retries { are_reads: false, .. }) =>
+            {
+                self.lane = Lane::Reads;
+            }
             Abort::Refused(error) => return Some(Err(error)),
             Abort::Unknown => return Some(Err(ReplyError::Unknown)),
             Abort::Conflict(_) => self.conflicts += 1,

@@ -63,7 +63,7 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "retry-failed-sync" => &[25],
         "report-before-stable" => &[18],
         "order-ignored" => &[17],
-        "waiting-read-overtaken" => &[3],
+        "waiting-read-overtaken" => &[13],
         "replica-reads-before-apply" => &[72],
         "retry-applied-twice" => &[15],
         "left-over-timestamps-used" => &[3],
@@ -76,7 +76,7 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "logged-adoption-counts-as-copy" => &[39],
         "rerouted-wait-fails" => &[5],
         "repair-begins-late" => &[6],
-        "retried-read-overtaken" => &[21],
+        "retried-read-overtaken" => &[21, 180],
         "time-resumes-at-ceiling" => &[3],
         _ => &[],
     };
