@@ -47,8 +47,10 @@ use crate::watch::Watch;
 
 /// The drawn faults of one seed.
 const EPISODES: usize = 3;
-/// No phase of a seed may take longer. Throttled snapshots need a minute for the data of one node.
+/// No phase of a seed may take longer.
 const PHASE_MS_MAX: u64 = 120_000;
+/// The same if snapshots are throttled. They then copy under 4 MiB a minute, while the clients keep adding data.
+const THROTTLED_PHASE_MS_MAX: u64 = 240_000;
 /// Ranges keep changing for this long while a node is replaced.
 const DISTURBED_REPAIR_MS: u64 = 3_000;
 /// The default of the server. It bounds the pause that a fault may cause.
@@ -62,6 +64,7 @@ struct Run {
     world: World,
     rng: fastrand::Rng,
     turn_micros: u64,
+    phase_ms_max: u64,
     shares_users: bool,
     uses_modules: bool,
     ends_with_older_copy: bool,
@@ -81,8 +84,10 @@ struct Run {
 /// The first violation, with the faults that led to it.
 pub fn run(seed: u64) -> Result<Report, String> {
     let mut rng = fastrand::Rng::with_seed(seed ^ 0x6d69_7865);
+    let (patient, is_throttled) = start_cluster(seed, &mut rng);
     let mut run = Run {
-        world: World::new(start_cluster(seed, &mut rng), rng.fork()),
+        world: World::new(patient, rng.fork()),
+        phase_ms_max: if is_throttled { THROTTLED_PHASE_MS_MAX } else { PHASE_MS_MAX },
         turn_micros: [500, 2_000, 2_000][rng.usize(..3)],
         reshaper: Reshaper::without_outages(seed, rng.bool(), [1, 2, 8][rng.usize(..3)]),
         shares_users: seed % 3 == 2,
@@ -116,7 +121,8 @@ pub fn run(seed: u64) -> Result<Report, String> {
     Ok(report)
 }
 
-fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> Patient {
+/// Also returns whether its snapshots are throttled.
+fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> (Patient, bool) {
     let nodes = [3, 3, 3, 4, 5, 5, 5, rng.usize(6..=MEMBERS_MAX)][rng.usize(..8)];
     // One seed in 16 grows into a large cluster before its load begins.
     let joiners = if seed % 16 == 10 { rng.usize(1..=2) } else { 0 };
@@ -155,7 +161,10 @@ fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> Patient {
     };
     let mut cluster = Cluster::start((0..nodes).map(node).collect());
     (0..joiners).for_each(|_| _ = cluster.join());
-    Patient::new(cluster, MEMBERS_MAX + joiners, cores_max, seed)
+    (
+        Patient::new(cluster, MEMBERS_MAX + joiners, cores_max, seed),
+        options.shard.snapshot_bytes_per_second > 0,
+    )
 }
 
 /// Whether all members run, and the loss of any one of them would leave every group a majority.
@@ -253,7 +262,7 @@ impl Run {
     }
 
     fn run_until(&mut self, phase: &str, is_over: impl Fn(&Self, &Scene) -> bool) -> Result<(), String> {
-        let deadline = self.world.now().plus_millis(PHASE_MS_MAX);
+        let deadline = self.world.now().plus_millis(self.phase_ms_max);
         while self.world.now() < deadline {
             let check_at = self.world.now().plus_millis(CHECK_MS);
             while self.world.now() < check_at {
@@ -266,7 +275,7 @@ impl Run {
             }
             self.episodes.last_mut().into_iter().for_each(|episode| episode.sustain(&mut scene));
         }
-        Err(format!("{phase} did not end within {PHASE_MS_MAX} ms"))
+        Err(format!("{phase} did not end within {} ms", self.phase_ms_max))
     }
 
     fn step(&mut self) -> Result<(), String> {
