@@ -30,7 +30,7 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
 
 /// Copies a page, and leaves room for a short item.
 pub(crate) fn copy_with_room(page: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(if page.is_empty() { 0 } else { page.len() + 128 });
+    let mut bytes = Vec::with_capacity(if page.is_empty() { 0 } else { page.len() + 256 });
     bytes.extend_from_slice(page);
     bytes
 }
