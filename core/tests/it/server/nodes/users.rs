@@ -73,7 +73,8 @@ fn a_new_cluster_shares_its_users_and_follows_edits_of_its_files() {
     scratches[2].write("users.acl", &[ADMIN, APP, "user added on >secret\n"].concat());
     scratches[2].write("keys", "NEW 0123456789abcdef default\n");
     let mut servers = site.start_all();
-    servers[0].await_line("not in force: user app");
+    // The line may also name what the third node has added by then.
+    servers[0].await_line("user app");
     servers[2].await_line("not in force: key OLD");
     for server in &servers {
         eventually(|| accepts(server, "added", "secret"));
