@@ -178,6 +178,24 @@ fn reads_fail_if_slow_clients_hold_the_memory_for_long() {
     );
 }
 
+/// T15
+#[test]
+fn no_write_follows_a_read_that_is_refused_for_memory() {
+    for read in ["GET $k", "LRANGE $list 0 -1", "MULTI; GET $k; EXEC"] {
+        let mut scene = Scene::new();
+        let pipeline = format!("{}{read}; INCR $n", "SET $a 1; GET %a; ".repeat(8));
+        let clients = Vec::from_iter((0..60).map(|_| scene.start(&pipeline)));
+        scene.pause(&clients, 12_000);
+        for client in clients {
+            let all = replies(&mut scene.cluster, client, pipeline.split("; ").count());
+            let [.., read_reply, write_reply] = &all[..] else { unreachable!("the pipeline is longer") };
+            if let Value::Error(error) = read_reply {
+                assert!(matches!(write_reply, Value::Error(_)), "{read}: {write_reply:?} follows {error}");
+            }
+        }
+    }
+}
+
 /// O11
 #[test]
 fn a_long_read_succeeds_soon_beside_clients_that_do_not_read() {

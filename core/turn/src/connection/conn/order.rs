@@ -119,6 +119,11 @@ pub fn is_outage(error: &[u8]) -> bool {
 }
 
 impl Connection {
+    /// Whether a write that follows `place` in the pipeline has begun.
+    pub(crate) fn has_write_after(&self, place: Place) -> bool {
+        self.order.run != Run::Gateway && self.ring.labels_after(place).any(may_write)
+    }
+
     /// Notes a command that has ended in an [outage](is_outage). A read counts too, because a later write may
     /// delete what it should have returned.
     #[cold]

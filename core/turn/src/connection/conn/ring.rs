@@ -270,6 +270,11 @@ impl ReplyRing {
         self.entries.get(place.0.wrapping_sub(self.head) as usize).map(|entry| entry.label)
     }
 
+    /// The labels of the commands after a place.
+    pub(crate) fn labels_after(&self, place: Place) -> impl Iterator<Item = Label> + '_ {
+        self.entries.iter().skip(place.0.wrapping_sub(self.head) as usize).skip(1).map(|entry| entry.label)
+    }
+
     /// Whether the client does not want the reply of a place.
     pub(crate) fn is_muted(&self, place: Place) -> bool {
         self.entries.get(place.0.wrapping_sub(self.head) as usize).is_some_and(|entry| entry.muted)

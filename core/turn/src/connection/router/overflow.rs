@@ -9,13 +9,15 @@
 //!
 //! The replies of jobs that only read may overflow too. Those with long replies pause as soon as their core overflows,
 //! so they seldom congest the node. If the overflow does not shrink for [`PAUSE_MS_MAX`], they go on and their replies no
-//! longer overflow.
+//! longer overflow. The exception is a read that a write of its pipeline follows. That write may have deleted the value.
 
 use pinion_command::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_host::ConnId;
 use pinion_shard::{Replies, Reply, ReplyTo};
 use pinion_wal::{Mono, planted};
 
 use super::ReplyRouter;
+use crate::connection::conn::Place;
 
 const STEP_BYTES: usize = 1 << 20;
 const STEP_MS: u64 = 250;
@@ -95,9 +97,10 @@ impl ReplyRouter {
 
     /// Takes the reply of a read beyond the reservation. Returns false if it must be refused.
     #[cold]
-    pub(super) fn overflow_read(&mut self, bytes: usize) -> bool {
-        let is_kept =
-            self.overflow.is_for_job && (self.overflow.counted_bytes == 0 || self.must_reads_wait());
+    pub(super) fn overflow_read(&mut self, conn: ConnId, place: Place, bytes: usize) -> bool {
+        let is_kept = self.overflow.is_for_job
+            && (self.overflow.counted_bytes == 0 || self.must_reads_wait())
+            || self.conns.get(conn).is_some_and(|connection| connection.has_write_after(place));
         if is_kept {
             self.add_overflow(bytes);
         }
