@@ -120,7 +120,10 @@ impl<'a> Reader<'a> {
                 "{place}: the file is truncated: it ends at offset {} without an end marker. Copy it again",
                 self.file.len()
             ),
-            _ => format!("{place}: {stop}. The file is damaged. Copy it again, or save a new one"),
+            // The last bytes of a truncated file can look like an end marker.
+            _ => {
+                format!("{place}: {stop}. The file is damaged or truncated. Copy it again, or save a new one")
+            }
         }
     }
 
@@ -331,7 +334,8 @@ mod tests {
 
     #[test]
     fn every_truncation_and_bit_flip_is_refused_with_an_offset() {
-        let file = sealed(RECORDS);
+        // The bytes of this value look like end markers.
+        let file = sealed(&[RECORDS, b"\x00\x01m\x10", &[opcode::END; 16]].concat());
         for len in 1..file.len() {
             let why = read(&file[..len]).unwrap_err();
             assert!(why.starts_with("offset ") && why.contains("truncated"), "{len}: {why}");
