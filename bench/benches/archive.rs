@@ -1,7 +1,7 @@
 //! Batches: commands archived into a reused buffer, and read back in place.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use pinion_shard::{BatchBuilder, Command, Expire, Key, Kind, Origin, SetWhen, batches};
+use pinion_state::{BatchBuilder, Command, Expire, Key, Kind, Origin, SetWhen, batches};
 
 /// Commands of a batch.
 const COMMANDS: usize = 64;

@@ -7,8 +7,8 @@
 //!
 //! This file is compiled against released commits too, so it uses only their public API.
 
-use pinion_core::host::sim::{ClientId, Node, NodeOptions, World};
-use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_server_testkit::{ClientId, Node, NodeOptions, World};
+use pinion_testkit::disk::{Faults, SimDisk};
 
 const CONNECTIONS: usize = 50;
 const PIPELINE: usize = 16;

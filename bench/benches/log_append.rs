@@ -2,9 +2,10 @@
 //! disk makes of it is measured by `pinion-bench log`.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::disk::{Disk, Driver, block_on};
-use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Mono, Options, Term, Wal};
+use pinion_io::Mono;
+use pinion_io::disk::{Disk, Driver, block_on};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Options, Term, Wal};
 
 /// Entries of a group that are kept before the log is told to drop the older ones.
 const KEPT_ENTRIES: u64 = 100;

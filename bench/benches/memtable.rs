@@ -3,7 +3,7 @@
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use pinion_bench::rows::{Rows, row};
 use pinion_lsm::{Cell, Get, Timestamp, Tree};
-use pinion_shard::RowKey;
+use pinion_state::RowKey;
 
 /// Rows of the tree.
 const KEYS: u64 = 1_000_000;

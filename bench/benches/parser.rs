@@ -1,8 +1,7 @@
 //! The Redis protocol: a receive buffer of small commands, parsed whole.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use pinion_core::resp::limits::Limits;
-use pinion_core::resp::{Arguments, Next, Parser};
+use pinion_protocol::resp::{Arguments, Limits, Next, Parser};
 
 /// Commands in the receive buffer: a pipeline of 16 from four clients.
 const COMMANDS: usize = 64;

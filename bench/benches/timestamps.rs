@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use pinion_io::Mono;
 use pinion_lsm::Timestamp;
 use pinion_shard::clock::{Anchor, Grant, Rate, Word};
-use pinion_wal::Mono;
 
 /// A word that may issue for the whole bench.
 fn word() -> Word {

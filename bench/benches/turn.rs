@@ -2,8 +2,8 @@
 //! A SET goes through Raft, the log on the simulated disk and the apply pipeline.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use pinion_core::host::sim::{ClientId, Node, NodeOptions, World};
-use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_server_testkit::{ClientId, Node, NodeOptions, World};
+use pinion_testkit::disk::{Faults, SimDisk};
 
 /// Requests of a client that are on their way together.
 const PIPELINE: usize = 64;

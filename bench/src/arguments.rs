@@ -9,7 +9,7 @@ use crate::{background, compare, cost, echo, explain, load, log, peers, storage,
 #[derive(Parser)]
 #[command(
     name = "pinion-bench",
-    version = pinion_core::config::version(),
+    version = pinion_config::version(),
     about = "Load generator and benchmarks for Pinion and other Redis servers",
     args_override_self = true
 )]

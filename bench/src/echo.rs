@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use clap::Args;
-use pinion_core::host::uring::with_echo;
+use pinion_runtime::linux::with_echo;
 
 /// The server, as flags.
 #[derive(Clone, Debug, Args)]

@@ -9,8 +9,8 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
-use pinion_core::host::receive_time;
-use pinion_core::stages::{STAGE_COUNT, STAGES};
+use pinion_metrics::stages::{STAGE_COUNT, STAGES};
+use pinion_runtime::receive_time;
 
 use crate::load::inquiry::Inquiry;
 use crate::load::mix::key_name;

@@ -10,11 +10,12 @@ use std::time::Instant;
 
 use clap::Args;
 use hdrhistogram::Histogram;
-use pinion_core::host::uring::{Cores, Opening, Plan, bind};
-use pinion_core::host::{Machine, Now};
-use pinion_core::{Exit, Inbox, Outbox};
+use pinion_io::Mono;
+use pinion_runtime::linux::{Cores, Opening, Plan, bind};
+use pinion_runtime::{Exit, Inbox, Machine, Outbox};
+use pinion_state::Now;
 use pinion_wal::log::survey::segment_number;
-use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Mono, Options as LogOptions, Position, Term, Wal};
+use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Options as LogOptions, Position, Term, Wal};
 
 use crate::kept::kept_entries;
 
@@ -95,7 +96,7 @@ struct Appender {
 impl Machine for Appender {
     fn turn(&mut self, now: Now, inbox: &mut Inbox, outbox: &mut Outbox) {
         let begun = *self.begun.get_or_insert(now.mono);
-        let stop = (0..inbox.len()).any(|index| inbox.event(index) == pinion_core::Event::Stop);
+        let stop = (0..inbox.len()).any(|index| inbox.event(index) == pinion_runtime::Event::Stop);
         let stable = match self.wal.poll(now.mono) {
             Ok(stable) => stable,
             Err(poison) => return outbox.finish(Exit::Poisoned(poison.to_string())),

@@ -3,12 +3,12 @@
 use std::future::Future;
 use std::rc::Rc;
 
+use pinion_io::Ticks;
+use pinion_io::disk::{Disk, Driver, block_on};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine, Options, Tree, TreeId};
-use pinion_shard::{Key, REDIS_KEYSPACE, RowKey, RowKind};
-use pinion_wal::Ticks;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::disk::{Disk, Driver, block_on};
-use pinion_wal::task::Tasks;
+use pinion_state::{Key, REDIS_KEYSPACE, RowKey, RowKind};
+use pinion_testkit::disk::{Faults, SimDisk};
 
 /// No slices are cut here: time stands still.
 struct Still;

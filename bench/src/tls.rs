@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use pinion_core::host::text_file::read_pem;
-use pinion_core::host::tls::{describe, pem, provider};
+use pinion_protocol::tls::{describe, pem, provider};
+use pinion_runtime::text_file::read_pem;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 

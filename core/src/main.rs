@@ -3,10 +3,9 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use pinion_core::config::{self, ConfigError, Given};
-use pinion_core::host::text_file::read_settings;
-use pinion_core::logging::NODE;
-use pinion_core::node;
+use pinion_config::{ConfigError, Given};
+use pinion_metrics::logging::NODE;
+use pinion_runtime::text_file::read_settings;
 
 /// The configuration is wrong.
 const EXIT_CONFIG: u8 = 2;
@@ -14,28 +13,28 @@ const EXIT_CONFIG: u8 = 2;
 const EXIT_FAILED: u8 = 1;
 
 #[global_allocator]
-static ALLOCATOR: node::Allocator = node::Allocator;
+static ALLOCATOR: pinion_runtime::allocator::Allocator = pinion_runtime::allocator::Allocator;
 
 fn main() -> ExitCode {
-    let matches = match config::translate_arguments(std::env::args_os()) {
-        Ok(arguments) => config::parser().get_matches_from(arguments),
+    let matches = match pinion_config::translate_arguments(std::env::args_os()) {
+        Ok(arguments) => pinion_config::parser().get_matches_from(arguments),
         Err(error) => return refuse(&error),
     };
-    let flags = config::flags(&matches);
+    let flags = pinion_config::flags(&matches);
     // A variable whose name is not text is none of ours.
     let env =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
-    let resources = node::look_at_resources();
+    let resources = pinion_node::look_at_resources();
     let load = |warnings: &mut Vec<String>| {
         let given = Given::collect(&flags, &env, &read_settings)?;
         given.resolve_within(&resources, &read_settings, warnings).map(|config| (given, config))
     };
     let mut warnings = Vec::new();
     let config = match load(&mut warnings) {
-        Ok((given, config)) if matches.get_flag(config::PRINT_CONFIG) => {
+        Ok((given, config)) if matches.get_flag(pinion_config::PRINT_CONFIG) => {
             print_warnings(&warnings);
             // Whoever reads only the first lines closes the pipe.
-            let _ = std::io::stdout().write_all(config::print(&given, &config).as_bytes());
+            let _ = std::io::stdout().write_all(pinion_config::print(&given, &config).as_bytes());
             return ExitCode::SUCCESS;
         }
         Ok((_, config)) => config,
@@ -52,7 +51,7 @@ fn main() -> ExitCode {
         }
         loaded.map(|(_, config)| config)
     };
-    match node::run_with_warnings(&config, &reload, &warnings) {
+    match pinion_node::run_with_warnings(&config, &reload, &warnings) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("pinion: {error}");

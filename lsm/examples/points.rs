@@ -5,11 +5,12 @@
 use std::hint::black_box;
 use std::rc::Rc;
 
+use pinion_io::Ticks;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::{Disk, block_on};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Boundary, Cache, Cell, Engine, Get, Hint, Options, Timestamp, Tree, TreeId};
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::{Disk, block_on};
-use pinion_wal::task::Tasks;
-use pinion_wal::{LogIndex, Ticks};
+use pinion_wal::LogIndex;
 
 const KEYS: u64 = 1_000_000;
 const READS: u64 = 2_000_000;
@@ -149,7 +150,7 @@ fn main() {
     tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
     block_on(&disk, &mut driver, Some(&mut tasks), async {
         while !tree.is_idle() {
-            pinion_wal::task::yield_now().await;
+            pinion_io::task::yield_now().await;
         }
     });
     report("flush of a key", KEYS, start);

@@ -4,8 +4,8 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use pinion_wal::disk::{AlignedBuf, Arena, BLOCK_BYTES, Fixed};
-use pinion_wal::mapping::HUGE_PAGE_BYTES;
+use pinion_io::disk::{AlignedBuf, Arena, BLOCK_BYTES, Fixed};
+use pinion_io::mapping::HUGE_PAGE_BYTES;
 
 /// Bytes of a buffer for a data block.
 const SHORT_BYTES: usize = 2 * BLOCK_BYTES;

@@ -14,8 +14,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use pinion_wal::Mono;
-use pinion_wal::task::Signal;
+use pinion_io::Mono;
+use pinion_io::task::Signal;
 
 use crate::tact::Tact;
 use crate::tokens::Clocks;

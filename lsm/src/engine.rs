@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use pinion_wal::crypto::{KeyId, Keys};
-use pinion_wal::disk::{Disk, DiskError};
-use pinion_wal::task::{Class, Spawner};
-use pinion_wal::{LogIndex, Mono};
+use pinion_io::Mono;
+use pinion_io::crypto::{KeyId, Keys};
+use pinion_io::disk::{Disk, DiskError};
+use pinion_io::task::{Class, Spawner};
+use pinion_wal::LogIndex;
 
 use crate::backlog::{Backlog, Backlogs};
 use crate::boundary::Boundary;

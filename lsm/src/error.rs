@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use pinion_io::crypto::KeyError;
+use pinion_io::disk::{Cause, DiskError};
 use pinion_wal::LogIndex;
-use pinion_wal::crypto::KeyError;
-use pinion_wal::disk::{Cause, DiskError};
 use thiserror::Error;
 
 use crate::ids::TreeId;

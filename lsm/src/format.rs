@@ -71,7 +71,7 @@ pub(crate) fn checksum(origin: Origin, offset: u64, parts: &[&[u8]]) -> u32 {
     place[..4].copy_from_slice(&origin.tree.0.to_le_bytes());
     place[4..12].copy_from_slice(&origin.number.0.to_le_bytes());
     place[12..].copy_from_slice(&offset.to_le_bytes());
-    if pinion_wal::planted::is("block-checksum-without-position") {
+    if pinion_io::planted::is("block-checksum-without-position") {
         place = [0; 20];
     }
     parts.iter().fold(crc32c::crc32c(&place), |crc, part| crc32c::crc32c_append(crc, part))

@@ -4,8 +4,8 @@ use std::cell::{Cell as StdCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use pinion_wal::Mono;
-use pinion_wal::task::Signal;
+use pinion_io::Mono;
+use pinion_io::task::Signal;
 
 /// Lets one task in at a time.
 #[derive(Default)]
@@ -162,8 +162,8 @@ impl Timer {
 
 #[cfg(test)]
 mod tests {
-    use pinion_wal::Ticks;
-    use pinion_wal::task::{Class, Tasks, yield_now};
+    use pinion_io::Ticks;
+    use pinion_io::task::{Class, Tasks, yield_now};
 
     use super::*;
 

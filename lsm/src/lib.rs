@@ -29,9 +29,9 @@
 //! use std::rc::Rc;
 //!
 //! use pinion_lsm::{Boundary, Cache, Cell, Engine, Get, Options, OwnedCell, Timestamp, Tree, TreeId};
-//! use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
-//! use pinion_wal::disk::{Disk, Driver, block_on};
-//! use pinion_wal::task::Tasks;
+//! use pinion_testkit::disk::{Faults, Pattern, SimDisk};
+//! use pinion_io::disk::{Disk, Driver, block_on};
+//! use pinion_io::task::Tasks;
 //! use pinion_wal::{LogIndex, Term, Ticks};
 //!
 //! /// Where time stands still, background work is never interrupted.
@@ -115,8 +115,6 @@ mod engine;
 mod error;
 mod format;
 mod gate;
-#[cfg(feature = "harness")]
-pub mod harness;
 mod hash;
 mod ids;
 mod keep;
@@ -133,7 +131,7 @@ mod tact;
 #[cfg(test)]
 mod testing;
 mod tokens;
-mod tree;
+pub mod tree;
 mod version;
 
 pub use backlog::Backlog;

@@ -4,8 +4,8 @@ use std::cell::{Cell as StdCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use pinion_wal::Mono;
-use pinion_wal::disk::DiskError;
+use pinion_io::Mono;
+use pinion_io::disk::DiskError;
 
 use crate::ids::TreeId;
 use crate::table::Damage;

@@ -13,7 +13,7 @@
 
 use std::ptr::NonNull;
 
-use pinion_wal::mapping::{HUGE_PAGE_BYTES, Mapping};
+use pinion_io::mapping::{HUGE_PAGE_BYTES, Mapping};
 
 /// The size of a region, in bytes.
 pub const REGION_BYTES: usize = HUGE_PAGE_BYTES;

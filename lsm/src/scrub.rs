@@ -8,8 +8,8 @@
 use std::cell::{Cell as StdCell, RefCell};
 use std::rc::{Rc, Weak};
 
-use pinion_wal::Mono;
-use pinion_wal::task::Class;
+use pinion_io::Mono;
+use pinion_io::task::Class;
 
 use crate::blob::{BlobCheck, BlobFile};
 use crate::engine::EngineShared;

@@ -17,7 +17,7 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 use std::rc::Rc;
 
-use pinion_wal::mapping::Mapping;
+use pinion_io::mapping::Mapping;
 
 use crate::regions::{Regions, populate};
 

@@ -10,7 +10,7 @@
 //! | while they write much | the background would fall behind at once, and their own syncs leave little unsynced |
 //! | with a large [`Backlog`] | writes would come to a halt |
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
 
 use crate::backlog::Backlog;
 

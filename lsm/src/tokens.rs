@@ -13,7 +13,7 @@
 
 use std::cell::Cell;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
 
 use crate::engine::EngineShared;
 

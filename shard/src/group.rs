@@ -38,8 +38,15 @@ pub(crate) use gate::StepLocks;
 pub use led::Led;
 pub(crate) use machine::{Late, Machine};
 use outsiders::Outsiders;
+use pinion_io::Mono;
+use pinion_io::planted;
 use pinion_lsm::FlushState;
-use pinion_wal::{GroupId, LogIndex, Mono, Position, Term};
+use pinion_lsm::Timestamp;
+use pinion_state::{
+    BatchBuf, Configuration, FIRST_DATA_GROUP, Header, Origin, Prepared, Read, ReplicaId, Replies, Reply,
+    ReplyError, ReplyTo, batches,
+};
+use pinion_wal::{GroupId, LogIndex, Position, Term};
 pub use state::Standing;
 pub(crate) use state::{Event, ReplicaState, Rows};
 pub use waiting::After;
@@ -50,11 +57,6 @@ use crate::consensus::lease::Lease;
 use crate::consensus::node::{Node, Unreachable};
 use crate::consensus::peer::{Condition, Notice};
 use crate::group::load::Load;
-use crate::membership::configuration::Configuration;
-use crate::{
-    BatchBuf, FIRST_DATA_GROUP, Header, Origin, Prepared, Read, ReplicaId, Replies, Reply, ReplyError,
-    ReplyTo, Timestamp, batches, planted,
-};
 
 /// A batch that waits to be proposed.
 struct Pending {
@@ -92,7 +94,7 @@ impl Proposed {
 }
 
 /// What the groups of a core share in a turn.
-pub(crate) struct Moment<'a> {
+pub struct Moment<'a> {
     pub mono: Mono,
     pub word: &'a Word,
     /// What was fetched from the oracle of another node.
@@ -108,7 +110,7 @@ pub(crate) struct Moment<'a> {
 
 /// How far the core's log has got with the records of one group.
 #[derive(Default)]
-pub(crate) struct LogProgress {
+pub struct LogProgress {
     /// Appends that are not stable yet.
     pub flights: usize,
     /// The log was told that the tables hold all entries up to this one.
@@ -120,7 +122,7 @@ pub(crate) struct LogProgress {
 }
 
 /// One replica of a Raft group.
-pub(crate) struct Group {
+pub struct Group {
     pub id: GroupId,
     /// Its index among the groups of its core.
     pub at: usize,
@@ -143,10 +145,10 @@ pub(crate) struct Group {
     /// Ticks since a leader was heard, or asked for, by who has no vote.
     pub unheard_ticks: usize,
     /// The last other leader that it has followed, and when.
-    last_leader: Option<(crate::NodeId, Mono)>,
+    last_leader: Option<(pinion_state::NodeId, Mono)>,
     pub outsiders: Outsiders,
     /// The list before a change of members that this group still has to follow. It shows which members are new.
-    pub earlier_members: Option<std::sync::Arc<crate::members::Members>>,
+    pub earlier_members: Option<std::sync::Arc<pinion_state::members::Members>>,
     pub lease: Lease,
     /// Nobody else votes, and the log has no room for what an election writes: nothing is proposed before, and everything that ever
     /// was is applied.
@@ -586,7 +588,7 @@ impl Group {
             return out.reply(to, Reply::Error(error));
         }
         if !self.machine.apply.state().tenure.serves(0) {
-            return out.reply(to, Reply::Error(crate::Displaced::REFUSAL));
+            return out.reply(to, Reply::Error(pinion_state::Displaced::REFUSAL));
         }
         self.raise_served(at);
         let (batch, published) = (BatchNumber(self.next_batch.0 - 1), self.machine.apply.published());

@@ -64,9 +64,10 @@ use leadership::{Leadership, Used};
 pub use membership::Unchanged;
 pub use open::Setup;
 pub use options::Options;
+use pinion_io::Mono;
+use pinion_io::disk::Cause;
 use pinion_lsm::{Engine, FlushState};
-use pinion_wal::disk::Cause;
-use pinion_wal::{Mono, Wal};
+use pinion_wal::Wal;
 use quiescence::{Quiescence, Sleep};
 use reclamation::Reclamation;
 use scheduling::Reported;
@@ -74,13 +75,13 @@ use snapshots::Snapshots;
 pub use status::{FollowerStatus, ReplicaStatus};
 pub use time::NotReset;
 
+use pinion_io::planted;
+use pinion_lsm::Timestamp;
+use pinion_state::{BatchBuf, CoreId, Layout, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_wal::{GroupId, Term};
+
 use crate::clock::{Oracle, Word};
 use crate::group::{After, Group, Late, Led, Standing};
-use crate::layout::Layout;
-use crate::{
-    BatchBuf, CoreId, GroupId, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Term, Timestamp,
-    planted,
-};
 
 /// A replica, and what each part keeps about it.
 struct Member {
@@ -455,7 +456,7 @@ impl Groups {
 
     /// The state machine of a group. A node without a replica may have none.
     #[must_use]
-    pub fn machine(&self, group: GroupId) -> Option<&crate::apply::Apply> {
+    pub fn machine(&self, group: GroupId) -> Option<&pinion_state::Apply> {
         self.member(group).map(|member| &member.group.machine.apply)
     }
 
@@ -491,7 +492,7 @@ impl Groups {
 
     /// The keys of the node.
     #[must_use]
-    pub fn keys(&self) -> pinion_wal::crypto::Keys {
+    pub fn keys(&self) -> pinion_io::crypto::Keys {
         self.env.disk.keys()
     }
 

@@ -1,4 +1,4 @@
-//! Bugs planted on purpose in this crate and in `pinion-state`, by name; see `pinion_wal::planted` for how they are chosen.
+//! Bugs planted on purpose in this crate and in `pinion-state`, by name; see `pinion_io::planted` for how they are chosen.
 //!
 //! | name | what goes wrong |
 //! |---|---|
@@ -173,13 +173,8 @@
 //! | `nodes-count-as-equal` | the scheduler ignores the cores and the disk space of nodes |
 //! | `assumption-unchecked` | a call commits although its function was replaced while it ran |
 
-pub use pinion_wal::planted::is;
-#[cfg(debug_assertions)]
-pub use pinion_wal::planted::{assert_caught, plant};
-
-#[cfg(all(test, debug_assertions))]
 mod tests {
-    use super::assert_caught;
+    use pinion_io::planted::assert_caught;
 
     /// T1, T3, T4, T5, T6, T13, L1, S1, D1: each check fails under the bug that the table of promises names.
     #[test]

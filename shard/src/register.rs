@@ -1,6 +1,6 @@
 //! What the cores of a node share about the cluster: its members, their liveness and the catalog.
 
-pub(crate) mod accounts;
+pub mod accounts;
 pub(crate) mod board;
 pub(crate) mod starts;
 
@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use board::Board;
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::CoreId;
+use pinion_state::limits::CORES_MAX;
+use pinion_state::members::{Level, Members};
 
-use crate::CoreId;
 use crate::clock::Combiner;
 use crate::consensus::peer::Pulse;
-use crate::limits::CORES_MAX;
-use crate::membership::members::{Level, Members};
 
 /// The newest list that a node knows, and which cores of the others are alive. The core that has the catalog writes both, all others look.
 #[derive(Debug, Default)]
@@ -139,7 +139,7 @@ impl Register {
 
     /// The newest catalog that this node knows, once it has opened the catalog's group.
     #[must_use]
-    pub fn catalog(&self) -> Option<Arc<crate::catalog::Catalog>> {
+    pub fn catalog(&self) -> Option<Arc<pinion_state::catalog::Catalog>> {
         self.board.read().1.catalog
     }
 

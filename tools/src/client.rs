@@ -8,9 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use pinion_bench::tls::Dialer;
-use pinion_command::protocol::resp::reply::Framer;
-pub use pinion_command::protocol::resp::reply::Value;
-use pinion_core::resp::Protocol;
+use pinion_protocol::resp::Protocol;
+use pinion_protocol::resp::reply::{Framer, Value};
 use rustls::StreamOwned;
 
 /// What carries the bytes of a connection.

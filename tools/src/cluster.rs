@@ -1,27 +1,21 @@
 //! Clusters: several servers that replicate their groups.
 
 pub(crate) mod catalog;
-pub mod chaos;
 pub mod demo;
-pub mod faults;
 pub mod members;
-pub mod network;
 pub mod nodes;
-pub(crate) mod reshape;
 pub mod scaling;
 pub mod scheduler;
-pub mod site;
 pub mod status;
 pub mod survey;
 pub mod upkeep;
-pub mod workloads;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Subcommand;
 
 /// Runs `work`, and then sets the flag that stops the threads beside it, even if `work` panics.
-fn stop_after<T>(is_over: &AtomicBool, work: impl FnOnce() -> T) -> T {
+pub(crate) fn stop_after<T>(is_over: &AtomicBool, work: impl FnOnce() -> T) -> T {
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
     is_over.store(true, Ordering::Relaxed);
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -1,7 +1,7 @@
 //! Giving up damaged records of groups, because a person says so.
 //!
 //! First it is rehearsed: the same code that would give them up runs over the files without changing them
-//! ([`pinion_wal::disk::rehearsal`]), and what would be lost is shown. Only with `--yes` it is done. What was given up is also
+//! ([`pinion_io::disk::rehearsal`]), and what would be lost is shown. Only with `--yes` it is done. What was given up is also
 //! written to [`FILE`] in the data directory, a line for each group.
 
 use std::fmt::Write as _;
@@ -11,18 +11,18 @@ use std::rc::Rc;
 use std::time::SystemTime;
 
 use clap::Args;
-use pinion_core::host::Tsc;
-use pinion_core::logging::line::Rfc3339;
+use pinion_io::crypto::Keys;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::rehearsal::Rehearsal;
+use pinion_io::disk::{Disk, DiskError, Driver, block_on};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
-use pinion_shard::layout::{self, Layout};
-use pinion_shard::loss::{Accepted, LossError, accept_loss};
-use pinion_shard::{CATALOG_GROUP, CLOCK_GROUP, GroupId};
-use pinion_wal::crypto::Keys;
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::rehearsal::Rehearsal;
-use pinion_wal::disk::{Disk, DiskError, Driver, block_on};
+use pinion_metrics::logging::line::Rfc3339;
+use pinion_runtime::Tsc;
+use pinion_shard::directory::loss::{Accepted, LossError, accept_loss};
+use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, Layout, layout};
+use pinion_wal::GroupId;
 use pinion_wal::log::survey::{Met, Survey};
-use pinion_wal::task::Tasks;
 use serde_json::{Value, json};
 
 use crate::key::KeyFile;

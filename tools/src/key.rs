@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use pinion_core::node::key_file;
-use pinion_wal::crypto::{KeyId, KeyRing, Keys};
+use pinion_io::crypto::{KeyId, KeyRing, Keys};
+use pinion_node::key_file;
+use pinion_protocol::resp::reply::Value;
 
-use crate::client::Value;
 use crate::cluster::survey::Contact;
 
 /// The flag of a tool that reads encrypted files.

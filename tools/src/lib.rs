@@ -1,10 +1,8 @@
 //! What operates, inspects and breaks a node.
 //!
-//! * [`torture`]: a real server under load, killed again and again; every acknowledged write must be there.
-//! * [`power`]: the same, with the power cut: the disk loses what was not synced.
+//! * [`faults`]: kills, power cuts, full disks, connection storms and chaos, on real processes.
 //! * [`latency`]: where the time of a request goes, as the server counted it and as the client saw it.
 //! * [`storage`]: what the rows of a running server take and cost.
-//! * [`storm`]: thousands of clients at once, good and bad ones, and whether the good ones notice.
 //! * [`status`]: what a running server says of itself, judged.
 //! * [`doctor`]: whether a machine is fit for a server.
 //! * [`log`], [`table`] and [`offline`]: the files of a server that is not running, dumped and verified.
@@ -19,8 +17,6 @@
 //! * [`share_users`]: making the nodes of a cluster share their users.
 //! * [`programs`]: completions and man pages of all programs.
 //! * [`profile`]: where the CPU of a running server goes, as a flame graph.
-//! * [`sim`]: whole nodes on virtual time with faults drawn from a seed; histories are judged.
-//! * [`crash_points`]: the crash harnesses of every layer, driven together.
 //! * [`cluster`]: several servers that replicate their groups.
 //! * [`client`] and [`process`]: the protocol and the process of a server, as seen from outside.
 //!
@@ -31,6 +27,7 @@ pub mod client;
 pub mod cluster;
 pub mod discard;
 pub mod doctor;
+pub mod faults;
 pub mod key;
 pub mod keyviz;
 pub mod latency;
@@ -39,7 +36,6 @@ pub mod log;
 pub mod login;
 pub mod migrate;
 pub mod offline;
-pub mod power;
 pub mod process;
 pub mod profile;
 pub mod programs;
@@ -47,11 +43,6 @@ pub mod ranges;
 pub mod recover;
 pub mod reset_time;
 pub mod share_users;
-pub mod sim;
 pub mod status;
 pub mod storage;
-pub mod storm;
 pub mod table;
-pub mod torture;
-
-pub use pinion_simulator::crash_points;

@@ -1,9 +1,9 @@
 //! `pinionctl locks`: lists the old locks of transactions on all nodes, with their owners.
 
 use clap::Args;
-use pinion_core::peers::card::member_id;
+use pinion_protocol::card::member_id;
+use pinion_protocol::resp::reply::Value;
 
-use crate::client::Value;
 use crate::cluster::survey::{Contact, Member};
 
 /// Whom to ask, and which locks to list.

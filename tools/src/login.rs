@@ -1,15 +1,15 @@
 //! How a tool comes to a server, and who it acts for there.
 
-use std::fmt;
-use std::io;
 use std::path::Path;
 use std::time::Duration;
+use std::{fmt, io};
 
 use clap::Args;
 use pinion_bench::load::options::request;
 use pinion_bench::tls::Tls;
+use pinion_protocol::resp::reply::Value;
 
-use crate::client::{Client, Value};
+use crate::client::Client;
 
 /// A server that does not answer for so long is told as such.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -43,7 +43,7 @@ impl Login {
     /// A sentence with the address, what happened there, and what to do.
     pub fn connect(&self, address: &str) -> Result<Client, String> {
         let unreachable = |e: io::Error| {
-            if let Some(described) = pinion_core::host::tls::describe_io(&e) {
+            if let Some(described) = pinion_protocol::tls::describe_io(&e) {
                 return format!("{address}: {described}");
             }
             let ask = match e.kind() {

@@ -8,9 +8,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use memmap2::Mmap;
-use pinion_core::node::LOCK_FILE;
-use pinion_wal::crypto::Keys;
-use pinion_wal::disk::FileLock;
+use pinion_io::crypto::Keys;
+use pinion_io::disk::FileLock;
+use pinion_node::LOCK_FILE;
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -50,7 +50,7 @@ impl Held {
             _ => format!("{shown}/{LOCK_FILE} cannot be locked: {errno}"),
         })?;
         // A missing disk would look like damage.
-        pinion_core::node::volumes::check(path)?;
+        pinion_node::volumes::check(path)?;
         Ok(Self { path: path.to_owned(), _lock: lock, keys: Keys::default() })
     }
 
@@ -71,7 +71,7 @@ impl Held {
     /// # Errors
     /// As [`Held::new`], or when the server's user could not write the files that this process creates.
     pub fn for_writing(path: &Path) -> Result<Self, String> {
-        if let Ok(layout) = std::fs::metadata(path.join(pinion_shard::layout::FILE)) {
+        if let Ok(layout) = std::fs::metadata(path.join(pinion_state::layout::FILE)) {
             let (shown, owner) = (path.display(), layout.uid());
             if owner != rustix::process::geteuid().as_raw() {
                 return Err(format!(
@@ -149,12 +149,12 @@ mod tests {
     #[test]
     fn a_directory_in_use_is_refused() {
         let path = scratch("used");
-        let server = pinion_core::node::Directory::hold(&path).expect("it is free");
+        let server = pinion_node::Directory::hold(&path).expect("it is free");
         let error = Held::new(&path).expect_err("a server holds it");
         assert!(error.contains("in use by a server") && error.contains("stop it"), "{error}");
         drop(server);
         let held = Held::new(&path).expect("it is free again");
-        assert!(pinion_core::node::Directory::hold(&path).is_err());
+        assert!(pinion_node::Directory::hold(&path).is_err());
         drop(held);
         assert!(Held::new(Path::new("/dev/null")).expect_err("no directory").contains("/dev/null"));
         let _ = std::fs::remove_dir_all(&path);

@@ -4,11 +4,10 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser as _;
-use pinion_shard::cluster::Plan;
+use pinion_shard_testkit::cluster::Plan;
 use pinion_simulator::arguments::{Command, CommandLine, Seeds};
 use pinion_simulator::campaign::{self, Clusters};
-use pinion_tools::crash_points;
-use pinion_tools::sim::{self, Report, broken};
+use pinion_simulator::{Report, broken, crash_points};
 
 /// From so many seeds on, every kind of fault must have happened: a campaign without one proves nothing about it.
 const SEEDS_OF_EVERY_KIND: u64 = 500;
@@ -17,7 +16,7 @@ const SEEDS_OF_EVERY_PAIR: u64 = 150;
 
 /// Simulations allocate as much as servers do.
 #[global_allocator]
-static ALLOCATOR: pinion_core::node::Allocator = pinion_core::node::Allocator;
+static ALLOCATOR: pinion_runtime::allocator::Allocator = pinion_runtime::allocator::Allocator;
 
 fn main() -> ExitCode {
     let CommandLine { arguments, mixed } = CommandLine::parse();
@@ -68,8 +67,8 @@ fn run_seeds(options: &Seeds) -> Result<String, String> {
 fn seeds(options: &Seeds, kind: &str) -> Vec<u64> {
     let known = if options.broken_first { broken::seeds(kind) } else { Vec::new() };
     let is_wanted = |seed: &u64| {
-        (options.workload.is_none() || sim::workload_of(*seed) == options.workload)
-            && (!options.ranges || sim::changes_ranges(*seed))
+        (options.workload.is_none() || pinion_simulator::workload_of(*seed) == options.workload)
+            && (!options.ranges || pinion_simulator::changes_ranges(*seed))
     };
     known.into_iter().chain((options.first_seed..).filter(is_wanted).take(options.seeds as usize)).collect()
 }
@@ -162,7 +161,7 @@ fn now() -> Instant {
 #[cfg(debug_assertions)]
 #[expect(clippy::unnecessary_wraps, reason = "a release build refuses")]
 fn plant(bug: &str) -> Result<(), String> {
-    pinion_wal::planted::plant(bug);
+    pinion_io::planted::plant(bug);
     Ok(())
 }
 

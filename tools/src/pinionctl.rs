@@ -5,15 +5,16 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use pinion_bench::arguments::{Headings, parse_with_headings};
-use pinion_tools::cluster::{chaos, upkeep};
+use pinion_tools::cluster::{self, upkeep};
+use pinion_tools::faults::{chaos, power_cut, storm, torture};
 use pinion_tools::migrate::{compare, export, import, proxy};
 use pinion_tools::{
-    backup, cluster, discard, doctor, key, keyviz, latency, locks, log, power, profile, programs, ranges,
-    recover, reset_time, share_users, status, storage, storm, table, torture,
+    backup, discard, doctor, key, keyviz, latency, locks, log, profile, programs, ranges, recover,
+    reset_time, share_users, status, storage, table,
 };
 
 #[derive(Parser)]
-#[command(name = "pinionctl", version = pinion_core::config::version(), about = "Operate, inspect and test Pinion servers")]
+#[command(name = "pinionctl", version = pinion_config::version(), about = "Operate, inspect and test Pinion servers")]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -31,7 +32,7 @@ enum Command {
     /// Simulate power loss under load repeatedly and check the same. Needs root
     PowerCut {
         #[command(flatten)]
-        options: power::Options,
+        options: power_cut::Options,
         #[command(flatten)]
         setup: torture::Setup,
     },
@@ -128,7 +129,7 @@ fn main() -> ExitCode {
             torture::run_with(&options, &setup).map(|report| (report.to_string(), true))
         }
         Command::PowerCut { options, setup } => {
-            power::run_with(&options, &setup).map(|report| (report.to_string(), true))
+            power_cut::run_with(&options, &setup).map(|report| (report.to_string(), true))
         }
         Command::FullDisk { options, setup } => {
             torture::full_disk::run_with(&options, &setup).map(|report| (report.to_string(), true))

@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use pinion_protocol::resp::reply::Value;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-use crate::client::{Client, Value};
+use crate::client::Client;
 
 /// How a server is started.
 #[derive(Clone, Debug)]

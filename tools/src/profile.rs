@@ -11,8 +11,8 @@ use clap::{Args, ValueEnum};
 use inferno::collapse::Collapse as _;
 use inferno::collapse::perf::{Folder, Options as FolderOptions};
 use inferno::flamegraph;
+use pinion_protocol::resp::reply::Value;
 
-use crate::client::Value;
 use crate::login::Login;
 
 /// Of a stack, perf copies so many bytes of each sample to unwind it later.

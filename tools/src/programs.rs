@@ -26,7 +26,7 @@ pub struct Man {
 #[must_use]
 pub fn definitions(pinionctl: Command) -> [Command; 4] {
     [
-        pinion_core::config::command(),
+        pinion_config::command(),
         pinionctl,
         pinion_simulator::arguments::CommandLine::command(),
         pinion_bench::arguments::Arguments::command(),
@@ -93,7 +93,7 @@ mod tests {
             assert_eq!(complete(&options, pinionctl()).expect("they can be written").lines().count(), 4);
         }
         let completions = read("pinion.bash");
-        for setting in pinion_core::config::SETTINGS {
+        for setting in pinion_config::SETTINGS {
             let flag = format!("--{}", setting.name);
             assert!(page.contains(&flag) && completions.contains(&flag), "{flag} is missing");
         }

@@ -1,6 +1,6 @@
 //! `pinionctl recover`: forced recovery of a cluster from one stopped node.
 //!
-//! The command prints the [plan](pinion_shard::recovery::plan), which changes nothing. It goes on only
+//! The command prints the [plan](pinion_shard::directory::recovery::plan), which changes nothing. It goes on only
 //! after a confirmation at the terminal, or with `--yes`. The directory stays locked throughout.
 
 use std::fmt::Write as _;
@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use pinion_core::logging::line::Rfc3339;
-use pinion_shard::recovery::{self, GroupPlan, Holding, Plan};
-use pinion_shard::{ClusterId, GroupId, Halt};
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::rehearsal::Rehearsal;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::rehearsal::Rehearsal;
+use pinion_metrics::logging::line::Rfc3339;
+use pinion_shard::directory::recovery::{self, GroupPlan, Holding, Plan};
+use pinion_state::{ClusterId, Halt};
+use pinion_wal::GroupId;
 use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::key::KeyFile;
@@ -93,7 +94,7 @@ pub fn run(options: &Options) -> Result<String, String> {
     )
 }
 
-pub(crate) fn settings(empty_groups: &[u32], keys: pinion_wal::crypto::Keys) -> recovery::Options {
+pub(crate) fn settings(empty_groups: &[u32], keys: pinion_io::crypto::Keys) -> recovery::Options {
     recovery::Options {
         // The recovery logs a few records per group. The server returns to its own segment size.
         wal: pinion_wal::Options { segment_bytes: 4 << 20, ..pinion_wal::Options::default() },

@@ -1,6 +1,6 @@
 //! `pinionctl reset-time`: makes the expiry time of a running server or cluster equal to the wall clock.
 
-use pinion_shard::CATALOG_GROUP;
+use pinion_state::CATALOG_GROUP;
 
 use crate::cluster::survey::{Contact, Survey, within};
 use crate::cluster::upkeep::Options;

@@ -1,8 +1,8 @@
 //! `pinionctl share-users`: makes the nodes of an existing cluster share one set of users and access keys.
 
 use clap::Args;
+use pinion_protocol::resp::reply::Value;
 
-use crate::client::Value;
 use crate::cluster::survey::Contact;
 
 /// The arguments of `share-users`.

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use clap::Args;
+use pinion_protocol::resp::reply::Value;
 use pinion_shard::clock::{OFFSET_MS_MAX, OFFSET_REMEDY, describe_offset};
 use serde_json::json;
 
-use crate::client::Value;
 use crate::login::Login;
 
 const MIB: u64 = 1 << 20;

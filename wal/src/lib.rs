@@ -1,7 +1,4 @@
-//! The disk seam, and the log that all groups of a core share.
-//!
-//! Read first: [`disk::Disk`] (every byte that reaches or leaves a disk passes through it), [`task::Tasks`] (multi-step
-//! work inside a turn) and the log itself, [`Wal`].
+//! The write-ahead log that all groups of a core share. Start with [`Wal`].
 //!
 //! This crate knows groups and indexes, but no Raft; it owns no thread, reads no clock and draws no randomness.
 //! Everything here belongs to one core and stays on its thread.
@@ -9,9 +6,10 @@
 //! # The log alone
 //!
 //! ```
-//! use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
-//! use pinion_wal::disk::{Disk, Driver, block_on};
-//! use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Mono, Options, Term, Wal};
+//! use pinion_io::Mono;
+//! use pinion_io::disk::{Disk, Driver, block_on};
+//! use pinion_testkit::disk::{Faults, Pattern, SimDisk};
+//! use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Options, Term, Wal};
 //!
 //! let (disk, mut driver) = (Disk::new(), SimDisk::new(1, Faults::default()));
 //! let opening = Wal::open(&disk, LogId(0), Options::tiny());
@@ -36,7 +34,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! On a real disk a [`DirectDisk`](disk::direct::DirectDisk) is the driver, or a [`Driver`](disk::Driver) of your own.
+//! On a real disk a [`DirectDisk`](pinion_io::disk::direct::DirectDisk) is the driver, or a [`Driver`](pinion_io::disk::Driver) of your own.
 //!
 //! # What the owner of a log does
 //!
@@ -55,33 +53,12 @@
 //! which on the log asks to be pruned. Whoever does not ask, or does not prune, goes beyond both. For each entry that it holds the log
 //! keeps an address of 8 bytes in memory.
 
-#[doc(hidden)]
-pub mod checksum;
-#[doc(hidden)]
-pub mod collect;
-#[cfg(any(test, feature = "harness"))]
-pub mod crash;
-pub mod crypto;
-pub mod disk;
-#[cfg(any(test, feature = "harness"))]
-pub mod fuzz;
 mod ids;
-#[cfg(any(test, feature = "harness"))]
-#[doc(hidden)]
-pub mod layers;
 pub mod log;
-pub mod mapping;
-pub mod planted;
-#[cfg(any(test, feature = "harness"))]
-pub mod seeds;
-#[cfg(any(test, feature = "harness"))]
-pub mod skip;
-pub mod task;
-mod time;
 
+pub use crate::log::rehome;
 pub use ids::{GroupId, LogId, LogIndex, Term};
 pub use log::{
     Damage, Entry, EntryRef, HardState, HomeEpoch, Incarnation, OpenError, Options, Poison, Position,
-    ReadError, Recovered, RecoveredGroup, Unwritable, Wal, rehome,
+    ReadError, Recovered, RecoveredGroup, Unwritable, Wal,
 };
-pub use time::{Mono, SimClock, Ticks};

@@ -452,7 +452,7 @@ mod tests {
         mix.add_list("transfer").expect("sound");
         for (text, replies) in sent(&mix, 10) {
             let keys = text.lines().filter(|line| line.contains("key:"));
-            let halves: Vec<bool> = keys.map(|key| pinion_shard::Slot::of(key.as_bytes()).0 < 8192).collect();
+            let halves: Vec<bool> = keys.map(|key| pinion_state::Slot::of(key.as_bytes()).0 < 8192).collect();
             assert!(replies == 4 && halves.len() == 2 && halves[0] != halves[1], "{text}");
         }
     }

@@ -7,7 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use pinion_core::host::receive_time::{self, CONTROL_BYTES};
+use pinion_runtime::receive_time::{self, CONTROL_BYTES};
 
 use super::connection::{Clock, Sent};
 

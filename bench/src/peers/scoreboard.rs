@@ -172,7 +172,7 @@ mod tests {
 
     fn redis() -> Option<Side> {
         if Command::new("redis-server").arg("--version").output().is_err() {
-            pinion_wal::skip::not_run("needs redis-server. On Debian: apt-get install redis-server");
+            pinion_testkit::skip::not_run("needs redis-server. On Debian: apt-get install redis-server");
             return None;
         }
         let line = "redis-server --port {port} --bind 127.0.0.1 --dir {dir} --save ''";
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn the_queue_spans_at_least_three_of_four_groups() {
-        let group = |key: &str| pinion_shard::Slot::of(key.as_bytes()).0 / 4_096;
+        let group = |key: &str| pinion_state::Slot::of(key.as_bytes()).0 / 4_096;
         let groups: BTreeSet<_> = QUEUE_KEYS.split(' ').map(group).collect();
         assert!(groups.len() >= 3, "{groups:?}");
     }

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use pinion_core::host::uring::{Opening, Uring};
+use pinion_io::disk::Disk;
+use pinion_io::task::{Class, SLICE_MICROS, Tasks};
+use pinion_io::{Mono, Ticks};
 use pinion_lsm::{
     Boundary, Cache, Cell, Compression, Engine, Get, KeyRange, OpenError, Options, Timestamp, Tree, TreeId,
 };
-use pinion_wal::disk::Disk;
-use pinion_wal::task::{Class, SLICE_MICROS, Tasks};
-use pinion_wal::{LogIndex, Mono, Ticks};
+use pinion_runtime::linux::{Host as Uring, Opening};
+use pinion_wal::LogIndex;
 
 use super::work::{KEY_BYTES, Store};
 

@@ -138,7 +138,7 @@ impl Drop for Pinion {
 fn each_core_of_a_pinion_is_loaded_on_its_own_port() {
     let program = Path::new(env!("CARGO_BIN_EXE_pinion-bench")).with_file_name("pinion");
     if !program.exists() {
-        pinion_wal::skip::not_run("pinion is not built. Run `cargo test --workspace`");
+        pinion_testkit::skip::not_run("pinion is not built. Run `cargo test --workspace`");
         return;
     }
     let port = free_port();

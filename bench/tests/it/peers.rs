@@ -10,7 +10,7 @@ fn the_scoreboard_compares_two_binaries() {
     let program = Path::new(env!("CARGO_BIN_EXE_pinion-bench"));
     let pinion = program.with_file_name("pinion");
     if !pinion.exists() {
-        return pinion_wal::skip::not_run("pinion is not built. Run `cargo test --workspace`");
+        return pinion_testkit::skip::not_run("pinion is not built. Run `cargo test --workspace`");
     }
     let dir = std::env::temp_dir().join(format!("pinion-bench-peers-{}", std::process::id()));
     let svg = dir.join("chart.svg");
@@ -31,7 +31,7 @@ fn the_rate_is_measured_and_drawn_by_cores() {
     let program = Path::new(env!("CARGO_BIN_EXE_pinion-bench"));
     let pinion = program.with_file_name("pinion");
     if !pinion.exists() {
-        return pinion_wal::skip::not_run("pinion is not built. Run `cargo test --workspace`");
+        return pinion_testkit::skip::not_run("pinion is not built. Run `cargo test --workspace`");
     }
     let svg = std::env::temp_dir().join(format!("pinion-bench-cores-{}.svg", std::process::id()));
     let cpus = affinity::get_thread_affinity().expect("it can be read");

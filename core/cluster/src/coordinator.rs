@@ -1,4 +1,4 @@
-//! Runs the jobs of this core that need a [transaction across groups](pinion_shard::transaction).
+//! Runs the jobs of this core that need a [transaction across groups](pinion_state::transaction).
 //!
 //! A *job* is a command, a MULTI block or a script. Jobs that wait together form a *batch*, which
 //! locks the union of their keys and commits once. So a hot key is locked once for many jobs.
@@ -27,16 +27,17 @@ use std::rc::Rc;
 
 use batch::{Batch, Ended, Verdict};
 pub use once::Once;
-use pinion_host::ConnId;
-use pinion_host::observe::metrics::Counters;
-use pinion_shard::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};
-use pinion_shard::operation::OperationBuf;
-use pinion_shard::part::Part;
-use pinion_shard::transaction::{
+use pinion_io::{Mono, planted};
+use pinion_metrics::counters::Counters;
+use pinion_runtime::ConnId;
+use pinion_state::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};
+use pinion_state::operation::OperationBuf;
+use pinion_state::part::Part;
+use pinion_state::transaction::{
     Abort, Footprint, Link, Peekable, ROUNDS_ASIDE_MAX, Ranges, Recovery, Session, postpone,
 };
-use pinion_shard::{CoreId, GroupId, Keyspace, ReplyError, ReplyTo};
-use pinion_wal::{Mono, planted};
+use pinion_state::{CoreId, Keyspace, ReplyError, ReplyTo};
+use pinion_wal::GroupId;
 use pipelines::Pipelines;
 pub use pipelines::Position;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -68,7 +69,7 @@ const KEY_BYTES: usize = 128;
 /// A connection of any core of this node.
 type Client = (CoreId, ConnId);
 
-/// A run of a [`Program`]. It returns the reply, as [parts](pinion_shard::part).
+/// A run of a [`Program`]. It returns the reply, as [parts](pinion_state::part).
 pub type Run<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, Abort>> + 'a>>;
 
 /// What a [`Program`] does before its batch locks anything.

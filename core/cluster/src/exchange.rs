@@ -37,22 +37,22 @@ use flight::{Flights, Recipient};
 use forward::Forwarder;
 use message::{Item, Items};
 use parking::Parked;
-use pinion_host::observe::TurnClock;
-use pinion_host::observe::metrics::Counters;
-use pinion_host::observe::stages::Stage;
-use pinion_host::{ConnId, Outbox};
-use pinion_shard::operation::Operation;
-use pinion_shard::{
-    Command, CoreId, Freshness, GroupId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo,
-};
-use pinion_wal::planted;
+use pinion_io::planted;
+use pinion_metrics::TurnClock;
+use pinion_metrics::counters::Counters;
+use pinion_metrics::stages::Stage;
+use pinion_runtime::{ConnId, Outbox};
+use pinion_shard::Freshness;
+use pinion_state::operation::Operation;
+use pinion_state::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_wal::GroupId;
 pub use responder::Responder;
 
-use crate::cluster::Cluster;
-use crate::cluster::owner::Owner;
-use crate::cluster::peers::Neighbours;
-use crate::cluster::peers::links::BusPeer;
-use crate::cluster::route::{Route, argument_bytes};
+use crate::routing::Cluster;
+use crate::routing::owner::Owner;
+use crate::routing::peers::Neighbours;
+use crate::routing::peers::links::BusPeer;
+use crate::routing::route::{Route, argument_bytes};
 
 /// Receives the replies to this core's operations.
 ///

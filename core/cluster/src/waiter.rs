@@ -1,9 +1,10 @@
 //! The recipients of the replies that the exchange collects.
 
-use pinion_command::command::CommandId;
-use pinion_host::ConnId;
-use pinion_shard::catalog::FIRST_EPOCH;
-use pinion_shard::{Command, CoreId, GroupId, REDIS_KEYSPACE, Read, Role};
+use pinion_command::CommandId;
+use pinion_runtime::ConnId;
+use pinion_state::catalog::FIRST_EPOCH;
+use pinion_state::{Command, CoreId, REDIS_KEYSPACE, Read, Role};
+use pinion_wal::GroupId;
 
 use crate::exchange::depart::{After, Departure, Spare, Written};
 use crate::exchange::flight::{Flights, Recipient};

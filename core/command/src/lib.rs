@@ -1,21 +1,66 @@
-//! Turns the bytes of a request into a typed and authorized command.
+//! Commands: from the arguments of a request to what is to be done, and from typed replies to the client's protocol.
 //!
-//! This crate is internal, and has no stable API. Use `pinion-core`, which re-exports the public items.
+//! ```text
+//! Request -> resolve: lookup -> arity -> authentication -> permission -> parser of the command -> Action
+//!            Action::Write, Read, Keyed, Judge, Scan, DbSize, …   to the owners of the keys; replies through `encode`
+//!            Action::Operation                                    likewise; the owner's reply is final
+//!            Action::Transaction                                  by the connection, which queues commands until EXEC
+//!            Action::Local                                        answered at once by `answer`
+//!            Action::Acl                                          from the users and their log
+//!            Action::Report                                       by whoever knows all cores
+//!            Action::Clients                                      by all cores that have clients
+//!            Action::Chore                                        beside the cores, where files may be touched
+//! ```
 //!
-//! Start with [`command::TABLE`] and [`command::resolve`]. Threads share only the mesh and the budgets.
-//!
-//! Each part depends only on those before it. `core/tests/it/layers.rs` checks that.
-//!
-//! | part | job |
-//! |---|---|
-//! | [`protocol`] | wire formats: RESP, DUMP payloads, TLS, packets between nodes |
-//! | [`budget`] | memory budgets and reservations |
-//! | [`mesh`] | queues and published snapshots between threads |
-//! | [`command`], [`acl`] | the command table and its parsers; users and permissions |
-#![expect(missing_docs, reason = "many plain accessors are public only for the other internal crates")]
+//! [`TABLE`] is the only list of commands. Replies and errors are those of Redis, except for the differences
+//! that `docs/reference/redis-compatibility.md` lists.
 
 pub mod acl;
-pub mod budget;
-pub mod command;
-pub mod mesh;
-pub mod protocol;
+mod action;
+mod blocking;
+mod client_condition;
+mod crossing;
+pub mod encode;
+mod error;
+mod family;
+mod label;
+mod later;
+mod local;
+pub mod lookup;
+mod movable;
+mod parse;
+mod reads;
+mod snapshot;
+mod span;
+mod table;
+mod tracking;
+pub mod transaction;
+mod usage;
+mod verdict;
+
+pub use action::{
+    AclAsk, Action, ClientAsk, ClusterAsk, Grid, Keyed, KeyedKind, LatencyAsk, Local, PubSubAsk, Report,
+    TransactionAsk,
+};
+pub use blocking::{Awaited, Blocking};
+pub use client_condition::ClientCondition;
+pub use crossing::{Crossing, crossing};
+pub use encode::encode;
+pub use error::{CommandError, text};
+pub use family::{
+    BetweenDatabases, BitField, Callee, Databases, MODULES, NO_SCRIPT, Restore, ScriptAsk, answer_module,
+    scan_pattern, sort_in_script,
+};
+pub use label::{FAMILIES, Label, latency_families};
+pub use later::LATER;
+pub use local::{Client, Done, REDIS_VERSION, Replies, Server, acl_help, answer, cluster_help, debug_help};
+pub use lookup::{CommandId, lookup};
+pub use movable::{Begin, Extent, KeySpec, KeyUse, Movable, counted_keys};
+pub use parse::{find, resolve};
+pub use reads::{ReadMode, ReadsAsk};
+pub use snapshot::SnapshotAsk;
+pub use span::Span;
+pub use table::{COUNT, Keys, Kind, Spec, TABLE};
+pub use tracking::{Tracking, redirect_of};
+pub use usage::{key_uses, used_flags};
+pub use verdict::{Absent, Verdict};

@@ -20,9 +20,6 @@ pub mod access;
 pub mod blobs;
 mod browser;
 mod codec;
-// Shared as source, so that a change in the log does not rebuild the gateways.
-#[path = "../../../wal/src/collect.rs"]
-mod collect;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;
 #[cfg(feature = "grpc")]
@@ -30,17 +27,9 @@ pub mod grpc;
 pub mod http;
 pub mod memory;
 pub mod ordered;
-// Also shared as source. Its `plant` affects only this crate.
-#[cfg_attr(debug_assertions, expect(dead_code, reason = "the gateways need only a part of it"))]
-#[path = "../../../wal/src/planted.rs"]
-mod planted;
 pub mod pool;
 #[cfg(feature = "s3")]
 pub mod s3;
-#[cfg(test)]
-#[expect(dead_code, reason = "the gateways need only a part of it")]
-#[path = "../../../wal/src/seeds.rs"]
-mod seeds;
 pub mod service;
 pub mod signature;
 #[cfg(feature = "sqs")]

@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use pinion_command::acl::Users;
-use pinion_command::mesh::publish::Published;
-use pinion_host::config::{Config, Secret};
-use pinion_host::host::text_file;
-use pinion_host::host::text_file::ACL_BYTES_MAX;
+use pinion_config::{Config, Secret};
+use pinion_mesh::publish::Published;
+use pinion_runtime::text_file::{self, ACL_BYTES_MAX};
 
 /// The text of the ACL file, if there is one.
 ///

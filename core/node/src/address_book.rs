@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use pinion_cluster::cluster::peers::leaders::Leaders;
-use pinion_command::protocol::endpoint::Endpoint;
-use pinion_host::host::text_file;
-use pinion_host::host::text_file::SETTINGS_BYTES_MAX;
-use pinion_host::observe::logging::NODE;
-use pinion_shard::members::Register;
-use pinion_shard::{ClusterId, NodeId};
+use pinion_cluster::routing::peers::leaders::Leaders;
+use pinion_metrics::logging::NODE;
+use pinion_protocol::endpoint::Endpoint;
+use pinion_runtime::text_file::{self, SETTINGS_BYTES_MAX};
+use pinion_shard::register::Register;
+use pinion_state::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 

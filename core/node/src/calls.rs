@@ -10,11 +10,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use pinion_command::protocol::card::Card;
-use pinion_command::protocol::endpoint::Endpoint;
-use pinion_command::protocol::packet::{GREETING_BYTES_MAX, Kind, Packets, put};
-use pinion_command::protocol::tls::{HUNG_UP, NodeIdentity, Session, explain};
-use pinion_host::host::resolver::lookup;
+use pinion_protocol::card::Card;
+use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::packet::{GREETING_BYTES_MAX, Kind, Packets, put};
+use pinion_protocol::tls::{HUNG_UP, NodeIdentity, Session, explain};
+use pinion_runtime::resolver::lookup;
 
 /// Another node is given so long for each step of a call.
 const PATIENCE: Duration = Duration::from_millis(500);

@@ -5,9 +5,9 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use pinion_command::acl::Users;
-use pinion_command::mesh::publish::Published;
-use pinion_host::config::{Config, Live};
-use pinion_host::host::linux::{Arrival, Siblings, Way};
+use pinion_config::{Config, Live};
+use pinion_mesh::publish::Published;
+use pinion_runtime::linux::{Arrival, Siblings, Way};
 
 use crate::admin::console::Console;
 

@@ -4,8 +4,8 @@ use std::io::{Read as _, Seek as _, Write as _};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use pinion_wal::disk::FileLock;
-use pinion_wal::planted;
+use pinion_io::disk::FileLock;
+use pinion_io::planted;
 use rustix::fs::{self, Mode, OFlags};
 use rustix::io::Errno;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use pinion_command::budget::usage::Share;
-use pinion_shard::members::Register;
+use pinion_runtime::budget::usage::Share;
+use pinion_shard::register::Register;
 
 /// The setting counts for at most this part of the file system.
 const FILE_SYSTEM_PART: u64 = 4;

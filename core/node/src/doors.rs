@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
-use pinion_host::config::{Bind, Config};
-use pinion_host::host::linux::{Door, Doors, ListenError, Placing, SocketFile, Way, bind, bind_file, listen};
+use pinion_config::{Bind, Config};
+use pinion_runtime::linux::{Door, Doors, ListenError, Placing, SocketFile, Way, bind, bind_file, listen};
 
 use super::NodeError;
 

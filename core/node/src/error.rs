@@ -1,12 +1,12 @@
 //! Why a node does not start, or ends other than by being asked to.
 
-use pinion_command::protocol::tls::IdentityError;
-use pinion_host::config::{ConfigError, IoBackend};
-use pinion_host::host::linux::{ListenError, RingError, SocketFileError};
-use pinion_shard::layout::LayoutError;
-use pinion_shard::loss::LossError;
-use pinion_shard::rehome::RehomeError;
-use pinion_wal::disk::DiskError;
+use pinion_config::{ConfigError, IoBackend};
+use pinion_io::disk::DiskError;
+use pinion_protocol::tls::IdentityError;
+use pinion_runtime::linux::{ListenError, RingError, SocketFileError};
+use pinion_shard::directory::loss::LossError;
+use pinion_shard::directory::rehome::RehomeError;
+use pinion_state::layout::LayoutError;
 
 use super::DirectoryError;
 use super::founding::FoundingError;

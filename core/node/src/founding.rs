@@ -14,12 +14,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use pinion_command::protocol::card::{Card, cluster_of};
-use pinion_command::protocol::endpoint::Endpoint;
-use pinion_shard::NodeId;
-use pinion_shard::layout::Founding;
-use pinion_shard::limits::MEMBERS_MAX;
-use pinion_shard::placement::VoterSet;
+use pinion_protocol::card::{Card, cluster_of};
+use pinion_protocol::endpoint::Endpoint;
+use pinion_state::NodeId;
+use pinion_state::layout::Founding;
+use pinion_state::limits::MEMBERS_MAX;
+use pinion_state::placement::VoterSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::calls::Caller;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use pinion_host::config::{Hardware, Resources};
-use pinion_host::host::pin;
-use pinion_host::observe::vitals::Facts;
+use pinion_config::{Hardware, Resources};
+use pinion_metrics::vitals::Facts;
+use pinion_runtime::pin;
 use rustix::process::{Resource, getrlimit};
 
 use super::{Supervisor, cgroup, topology};
@@ -100,7 +100,7 @@ mod tests {
                     Some(format!("{cpu},{}\n", cpu.parse::<usize>().ok()? ^ sibling_bit))
                 }
             };
-            let budget = expected.len() as u64 * pinion_host::config::SAFE_MEMORY_BYTES_PER_CORE;
+            let budget = expected.len() as u64 * pinion_config::SAFE_MEMORY_BYTES_PER_CORE;
             let resources = combine(&Vec::from_iter(mask), None, &read);
             assert_eq!(resources.default_cpus(Some(budget), &mut Vec::new()), expected, "{nodes:?}");
         }

@@ -6,11 +6,11 @@
 use std::cmp::Reverse;
 use std::net::SocketAddr;
 
-use pinion_command::protocol::card::{Card, Change};
-use pinion_command::protocol::endpoint::Endpoint;
-use pinion_command::protocol::tls::NodeIdentity;
-use pinion_shard::layout::Founding;
-use pinion_shard::{ClusterId, NodeId};
+use pinion_protocol::card::{Card, Change};
+use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::tls::NodeIdentity;
+use pinion_state::layout::Founding;
+use pinion_state::{ClusterId, NodeId};
 
 use super::calls::Caller;
 use super::founding::{FoundingError, ROUNDS_TOLD, wait};

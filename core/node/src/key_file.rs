@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use pinion_host::host::text_file;
-use pinion_wal::crypto::{KEY_BYTES, KeyId, KeyRing, Keys};
+use pinion_io::crypto::{KEY_BYTES, KeyId, KeyRing, Keys};
+use pinion_runtime::text_file;
 use rustix::rand::{GetRandomFlags, getrandom};
 
 /// Reads and parses a key file.

@@ -1,7 +1,5 @@
 //! Starts, reloads and stops a server, and runs the threads of its admin port and gateways.
 //!
-//! This crate is internal, and has no stable API. Use `pinion-core`, which re-exports the public items.
-//!
 //! Start with [`run`]. It takes over the signals, binds the addresses, locks the data directory and reads or
 //! creates the layout. It then opens each core on its own thread. The node listens only after all cores
 //! have opened, so a failed start leaves nothing running.
@@ -51,7 +49,6 @@ pub use hardware::{look as look_at_hardware, resources as look_at_resources};
 pub use joining::{members, members_at, remove as remove_member, remove_at as remove_member_at};
 pub use limits::{OPEN_FILES_MIN, make_room_for};
 pub use panics::report_panics;
-pub use pinion_host::allocator::Allocator;
 pub use reload::{Load, Reload};
 pub use start::{run, run_with_warnings};
 pub use supervisor::Supervisor;

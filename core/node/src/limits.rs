@@ -1,7 +1,7 @@
 //! Divides the open file limit among client connections, the gateways and the server's own files.
 
-use pinion_host::config::Config;
-use pinion_host::observe::logging::NODE;
+use pinion_config::Config;
+use pinion_metrics::logging::NODE;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 

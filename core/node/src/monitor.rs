@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pinion_command::mesh::publish::Published;
-use pinion_host::config::Live;
-use pinion_host::observe::board::Board;
-use pinion_host::observe::logging::NODE;
-use pinion_wal::disk::volumes::Volumes;
+use pinion_config::Live;
+use pinion_io::disk::volumes::Volumes;
+use pinion_mesh::publish::Published;
+use pinion_metrics::board::Board;
+use pinion_metrics::logging::NODE;
 use rustls::pki_types::UnixTime;
 use tracing::warn;
 

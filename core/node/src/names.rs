@@ -3,8 +3,9 @@
 use std::io;
 use std::net::{IpAddr, UdpSocket};
 
-use pinion_host::config::{Bind, BindName, Config, ConfigError, HostName};
-use pinion_host::observe::logging::NODE;
+use pinion_config::{Bind, BindName, Config, ConfigError};
+use pinion_metrics::logging::NODE;
+use pinion_protocol::endpoint::HostName;
 use tracing::{info, warn};
 
 use super::NodeError;
@@ -115,7 +116,7 @@ mod tests {
     use std::cell::Cell;
     use std::collections::BTreeMap;
 
-    use pinion_host::config::{Given, Hardware};
+    use pinion_config::{Given, Hardware};
 
     use super::*;
 

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use pinion_host::observe::logging::Logs;
-use pinion_host::observe::logging::line::Rfc3339;
+use pinion_metrics::logging::Logs;
+use pinion_metrics::logging::line::Rfc3339;
 
 /// The commit that this was built from, where the build was told.
 const COMMIT: Option<&str> = option_env!("PINION_COMMIT");
@@ -53,7 +53,7 @@ pub fn report_panics(data_dir: &Path, logs: Logs) {
         // Nobody may be reading; that changes nothing.
         let _ = writeln!(std::io::stderr(), "pinion: {line}");
         if !logs.is_plain() {
-            tracing::error!(target: pinion_host::observe::logging::NODE, "{line}");
+            tracing::error!(target: pinion_metrics::logging::NODE, "{line}");
         }
         logs.flush();
         std::process::abort();
@@ -170,7 +170,7 @@ fn end_of_list(quoted: &str) -> usize {
 mod tests {
     use std::process::{Command, Stdio};
 
-    use pinion_host::observe::logging::{Format, Options};
+    use pinion_metrics::logging::{Format, Options};
 
     use super::*;
 

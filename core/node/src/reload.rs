@@ -9,19 +9,18 @@
 use std::path::Path;
 
 use pinion_command::acl::Users;
-use pinion_command::mesh::chore::{Answer, Chore};
-use pinion_command::mesh::publish::Published;
-use pinion_command::protocol::tls::{Identity, IdentityError, NodeIdentity};
-use pinion_gateway::access::AccessKeys;
-use pinion_host::config::{
+use pinion_config::{
     Config, ConfigError, Live, LiveError, NOTIFY_KEYSPACE_EVENTS, SETTINGS, Secret, TlsRules, as_toml,
     at_line, reloadable,
 };
-use pinion_host::host::text_file;
-use pinion_host::host::text_file::SETTINGS_BYTES_MAX;
-use pinion_host::observe::logging::Logs;
-use pinion_shard::accounts::Import;
-use pinion_wal::crypto::Keys;
+use pinion_gateway::access::AccessKeys;
+use pinion_io::crypto::Keys;
+use pinion_mesh::chore::{Answer, Chore};
+use pinion_mesh::publish::Published;
+use pinion_metrics::logging::Logs;
+use pinion_protocol::tls::{Identity, IdentityError, NodeIdentity};
+use pinion_runtime::text_file::{self, SETTINGS_BYTES_MAX};
+use pinion_shard::register::accounts::Import;
 use toml_edit::{DocumentMut, Item};
 
 use super::shared_users::{self, SharedUsers};
@@ -272,7 +271,7 @@ impl<'a> Reload<'a> {
                 Ok(())
             }
             Chore::TrimMemory => {
-                pinion_host::allocator::trim();
+                pinion_runtime::allocator::trim();
                 Ok(())
             }
             Chore::SetConfig(changes) => {
@@ -402,7 +401,7 @@ fn reloaded_users(
 
 #[cfg(test)]
 mod tests {
-    use pinion_host::config::{Given, Hardware};
+    use pinion_config::{Given, Hardware};
 
     use super::*;
 
@@ -420,7 +419,7 @@ mod tests {
             (Hardware { cpus: vec![0], memory_bytes: 8 << 30 }, |_: &Path| Ok(String::new()));
         let open =
             Given::collect(&flags, &Default::default(), &read).unwrap().resolve(&hardware, &read).unwrap();
-        let binds = vec![pinion_host::config::Bind { address: [10, 0, 0, 1].into(), optional: false }];
+        let binds = vec![pinion_config::Bind { address: [10, 0, 0, 1].into(), optional: false }];
         let (running, load) = (Config { binds, ..open.clone() }, || Ok(open.clone()));
         let (live, users) = (Published::new(Live::default()), Published::new(Users::new(Some(b"secret"))));
         let refused = Reload::new(&load, running, live, users.clone()).reload().unwrap_err();

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use pinion_host::host::{Machine, Now};
-use pinion_host::observe::logging::NODE;
-use pinion_host::observe::storage;
-use pinion_host::{Inbox, Outbox};
-use pinion_shard::{GroupId, Groups, Standing};
-use pinion_turn::turn::Core;
-use pinion_turn::turn::reporter::Reporter;
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_metrics::logging::NODE;
+use pinion_metrics::storage;
+use pinion_runtime::{Inbox, Machine, Outbox};
+use pinion_server::turn::Core;
+use pinion_server::turn::reporter::Reporter;
+use pinion_shard::{Groups, Standing};
+use pinion_state::Now;
+use pinion_wal::GroupId;
 use tracing::{error, info, warn};
 
 use super::troubles::{Seen, Troubles};

@@ -1,14 +1,16 @@
-//! Passes the node's files to the [users that its cluster shares](pinion_shard::accounts), and keeps two marker files.
+//! Passes the node's files to the [users that its cluster shares](pinion_shard::register::accounts), and keeps two marker files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pinion_command::acl::{Users, shared};
+use pinion_config::Config;
 use pinion_gateway::access::AccessKeys;
-use pinion_host::config::Config;
-use pinion_host::observe::logging::NODE;
-use pinion_shard::accounts::{Accounts, Files, Import, Scope, SharedAccounts};
-use pinion_shard::members::{Level, Register};
+use pinion_metrics::logging::NODE;
+use pinion_shard::register::Register;
+use pinion_shard::register::accounts::{Import, SharedAccounts};
+use pinion_state::catalog::accounts::{Accounts, Files, Scope};
+use pinion_state::members::Level;
 use tracing::{info, warn};
 
 use super::{NodeError, acl_file, founding};

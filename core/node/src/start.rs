@@ -5,48 +5,51 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use pinion_cluster::cluster::Advertising;
-use pinion_cluster::cluster::peers::Neighbours;
+use pinion_cluster::routing::Advertising;
+use pinion_cluster::routing::peers::Neighbours;
 use pinion_command::acl::{Seed, Users};
-use pinion_command::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
-use pinion_command::mesh::publish::Published;
-use pinion_command::protocol::card::Card;
-use pinion_host::allocator;
-use pinion_host::config::{
+use pinion_config::{
     ClientRules, Config, ConfigError, Live, Nodes, Notifications, SAFE_MEMORY_BYTES_PER_CORE, TlsRules,
 };
-use pinion_host::host::linux::{Cores, Doors, HostOptions, Opening, Plan, StartError, Way, choose_backend};
-use pinion_host::host::{Tsc, text_file};
-use pinion_host::observe::board::Board;
-use pinion_host::observe::logging::{Logs, NODE};
+use pinion_io::collect::CollectTree as _;
+use pinion_io::crypto::Keys;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::volumes::Volumes;
+use pinion_io::disk::{Disk, SyncTimes, block_on};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
+use pinion_mesh::publish::Published;
+use pinion_metrics::board::Board;
+use pinion_metrics::logging::{Logs, NODE};
+use pinion_protocol::card::Card;
+use pinion_runtime::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
+use pinion_runtime::linux::{Cores, Doors, HostOptions, Opening, Plan, StartError, Way, choose_backend};
+use pinion_runtime::{Tsc, allocator, text_file};
+use pinion_server::turn::reporter::Reporter;
+use pinion_server::turn::{Core, Settings};
 use pinion_shard::clock::Word;
-use pinion_shard::layout::{self, Founding, Layout, Wanted};
-use pinion_shard::loss::accept_loss;
-use pinion_shard::members::{Level, Register};
-use pinion_shard::{CATALOG_GROUP, ClusterId, GroupId, Groups, NodeId, OpenError, Standing, rehome};
-use pinion_turn::turn::reporter::Reporter;
-use pinion_turn::turn::{Core, Settings};
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::crypto::Keys;
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::volumes::Volumes;
-use pinion_wal::disk::{Disk, SyncTimes, block_on};
-use pinion_wal::task::Tasks;
+use pinion_shard::directory::loss::accept_loss;
+use pinion_shard::directory::rehome;
+use pinion_shard::register::Register;
+use pinion_shard::{Groups, OpenError, Standing};
+use pinion_state::layout::{self, Founding, Wanted};
+use pinion_state::members::Level;
+use pinion_state::{CATALOG_GROUP, ClusterId, Layout, NodeId};
+use pinion_wal::GroupId;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tracing::{debug, error, info, warn};
 
 use super::address_book::AddressBook;
 use super::calls::Caller;
 use super::disk_reserve::DiskReserve;
-use super::doors::Entrance;
+use super::doors::{self, Entrance};
 use super::limits::{fit_clients, fit_gateways};
 use super::served::Served;
 use super::shared_users::{self, SharedUsers};
 use super::watch::watch_with;
 use super::{
-    Directory, Load, NodeError, Reload, Supervisor, acl_file, doors, founding, joining, key_file,
-    make_room_for, reload, report_panics, volumes,
+    Directory, Load, NodeError, Reload, Supervisor, acl_file, founding, joining, key_file, make_room_for,
+    reload, report_panics, volumes,
 };
 use crate::admin::http::Port;
 use crate::signal::{Asked, StopSignals};
@@ -119,7 +122,7 @@ fn serve(
     let io =
         choose_backend(config.io_backend).map_err(|cause| NodeError::Backend(config.io_backend, cause))?;
     let mut asked = || signals.next() == Some(Asked::Stop);
-    let config = &super::names::resolve(config, &pinion_host::host::resolver::lookup, &mut asked)?;
+    let config = &super::names::resolve(config, &pinion_runtime::resolver::lookup, &mut asked)?;
     let Entrance { doors, names, port, core_ports, socket_file } = Entrance::open(config)?;
     let unbound = |address, cause| NodeError::Admin { address, cause };
     let admin = config
@@ -254,8 +257,7 @@ fn serve(
     let mut upkeep = || {
         address_book.iter_mut().for_each(AddressBook::update);
         shared_users.update_marker();
-        if healthy_cores.load(Ordering::Relaxed) == cores
-            || pinion_wal::planted::is("orphans-removed-at-once")
+        if healthy_cores.load(Ordering::Relaxed) == cores || pinion_io::planted::is("orphans-removed-at-once")
         {
             let count = opened.remove_orphans();
             if count > 0 {
@@ -362,7 +364,7 @@ impl Node {
     ) -> Result<Self, NodeError> {
         let cores = count_of(config);
         let [a, b, c] = [random_number()?, random_number()?, random_number()?];
-        let mut settings = Settings::new(pinion_shard::CoreId(0), cores, NodeId(0));
+        let mut settings = Settings::new(pinion_state::CoreId(0), cores, NodeId(0));
         let users = acl_file::users(config, acl_text, &Users::default()).map_err(NodeError::Users)?;
         if let Some(line) = acl_file::overridden(config, &users) {
             warn!(target: NODE, "{line}");
@@ -589,7 +591,7 @@ fn founding(
     // 48 bits, and never zero.
     let drawn = NodeId(random_number()? >> 16 | 1);
     // A single server gets one too, because it may grow into a cluster.
-    let replication_factor = replication_factor(config).or(Some(pinion_shard::limits::REPLICATION_FACTOR));
+    let replication_factor = replication_factor(config).or(Some(pinion_state::limits::REPLICATION_FACTOR));
     let Some(nodes) = &config.nodes else {
         let cluster = u128::from(random_number()?) << 64 | u128::from(random_number()?);
         return Ok((

@@ -1,13 +1,12 @@
 use std::convert::Infallible;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 
-use pinion_command::mesh::publish::Published;
-use pinion_host::config::{Given, Hardware, Live};
-use pinion_host::host::linux::{Cores, Plan, StartError, bind};
-use pinion_host::host::{Machine, Now, pin};
-use pinion_host::observe::vitals::Vitals;
-use pinion_host::{Event, Exit, Inbox, Outbox};
-use pinion_shard::CoreId;
+use pinion_config::{Given, Hardware, Live};
+use pinion_mesh::publish::Published;
+use pinion_metrics::vitals::Vitals;
+use pinion_runtime::linux::{Cores, Plan, StartError, bind};
+use pinion_runtime::{Event, Exit, Inbox, Machine, Outbox, pin};
+use pinion_state::{CoreId, Now};
 
 use super::*;
 use crate::signal::StopSignals;
@@ -114,7 +113,7 @@ fn a_start_that_takes_for_ever_can_be_ended() {
 #[cfg(debug_assertions)]
 #[test]
 fn an_unlocked_directory_is_caught() {
-    use pinion_wal::planted::assert_caught;
+    use pinion_io::planted::assert_caught;
 
     assert_caught("directory-not-locked", &["directory::tests::a_directory_is_held_once"]);
 }

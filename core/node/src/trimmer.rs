@@ -38,7 +38,7 @@ fn resident_bytes(statm: &File) -> Option<u64> {
     let mut text = [0; 128];
     let len = statm.read_at(&mut text, 0).ok()?;
     let pages: u64 = str::from_utf8(&text[..len]).ok()?.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * pinion_wal::mapping::page_bytes() as u64)
+    Some(pages * pinion_io::mapping::page_bytes() as u64)
 }
 
 /// Starts the thread, unless `/proc` is missing.
@@ -49,7 +49,7 @@ pub(crate) fn start(memory_bytes: u64) -> std::io::Result<()> {
             (Trimmer { memory_bytes, lowest_bytes: 0 }, || resident_bytes(&statm).unwrap_or(0));
         loop {
             std::thread::sleep(trimmer.check(resident(), || {
-                pinion_host::allocator::trim();
+                pinion_runtime::allocator::trim();
                 resident()
             }));
         }

@@ -2,8 +2,8 @@
 //!
 //! A core counts; its host compares after each turn, which costs a few loads, and tells of what is new.
 
+use pinion_io::Mono;
 use pinion_shard::{Groups, Outage};
-use pinion_wal::Mono;
 use tracing::{error, info, warn};
 
 /// A core checks for outages this often.

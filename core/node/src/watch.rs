@@ -1,11 +1,11 @@
 //! The thread that started the cores: it waits for a signal, or for a core to end, and ends the others. Now and then it
 //! reads what the system says about the process.
 
-use pinion_command::mesh::chore::Chore;
-use pinion_host::Exit;
-use pinion_host::host::linux::Cores;
-use pinion_host::observe::logging::NODE;
-use pinion_host::observe::vitals::{Figures, READ_MILLIS, Vitals};
+use pinion_mesh::chore::Chore;
+use pinion_metrics::logging::NODE;
+use pinion_metrics::vitals::{Figures, READ_MILLIS, Vitals};
+use pinion_runtime::Exit;
+use pinion_runtime::linux::Cores;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tracing::warn;
 

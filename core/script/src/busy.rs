@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use pinion_command::protocol::resp::Encoder;
+use pinion_protocol::resp::Encoder;
 
 #[derive(Debug, Default)]
 struct Counts {

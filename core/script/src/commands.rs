@@ -4,15 +4,16 @@ use std::cell::OnceCell;
 use std::sync::LazyLock;
 
 use pinion_command::acl::{Denied, Users};
-use pinion_command::command::transaction::{Source, has_no_effect, lists_keys, step_of};
-use pinion_command::command::{
-    Action, COUNT, Client, CommandError, CommandId, Databases, Label, Local, PubSubAsk, Server, Space, TABLE,
+use pinion_command::transaction::{Source, has_no_effect, lists_keys, step_of};
+use pinion_command::{
+    Action, COUNT, Client, CommandError, CommandId, Databases, Label, Local, PubSubAsk, Server, TABLE,
     answer, find, key_uses, resolve, sort_in_script,
 };
-use pinion_command::protocol::resp::{Encoder, Protocol, Request};
-use pinion_shard::part::{Part, reply_of};
-use pinion_shard::transaction::{Abort, Session};
-use pinion_shard::{Keyspace, ReplyError, ScanPosition, TypeFilter};
+use pinion_protocol::bus::Space;
+use pinion_protocol::resp::{Encoder, Protocol, Request};
+use pinion_state::part::{Part, reply_of};
+use pinion_state::transaction::{Abort, Session};
+use pinion_state::{Keyspace, ReplyError, ScanPosition, TypeFilter};
 
 use super::convert::{REPLY_BYTES_MAX, SHORT_REPLY_BYTES};
 use super::stop::Stop;
@@ -343,7 +344,7 @@ impl<'a> Commands<'a> {
         };
         let (mut cursor, pattern, kind) = match action {
             Action::Scan { cursor, count, kind, .. } => {
-                let pattern = &pinion_command::command::scan_pattern(request);
+                let pattern = &pinion_command::scan_pattern(request);
                 let (next, keys) = session
                     .scan(database, cursor, (count as usize).min(64 * PAGE_KEYS), pattern, kind)
                     .await?;
@@ -355,7 +356,7 @@ impl<'a> Commands<'a> {
             Action::Keys { pattern, kind } => (0, pattern, kind),
             Action::RandomKey => {
                 let slot = scope.pick_slot(self.random.u64(..));
-                let start = |slot: pinion_shard::Slot| {
+                let start = |slot: pinion_state::Slot| {
                     ScanPosition(u64::from(slot.0) << 48 | self.random.u64(..1 << 48))
                 };
                 let position = slot.map(start);

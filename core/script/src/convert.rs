@@ -1,7 +1,7 @@
 //! Converts the replies of commands to Lua values, and the result of a script to a reply.
 
-use pinion_command::protocol::resp::reply::Token;
-use pinion_command::protocol::resp::{Encoder, Protocol};
+use pinion_protocol::resp::reply::Token;
+use pinion_protocol::resp::{Encoder, Protocol};
 
 use super::engine::{Done, Halt, Lua, Type, put_number, take_number};
 use super::library::{DEPTH_MAX, until_zero};
@@ -33,7 +33,7 @@ pub fn put_double(number: f64, out: &mut Vec<u8>) {
     if number.is_nan() {
         return put_number(number, 17, out);
     }
-    out.extend_from_slice(pinion_shard::operation::sorted_set::ScoreText::shortest(number).bytes());
+    out.extend_from_slice(pinion_state::operation::sorted_set::ScoreText::shortest(number).bytes());
 }
 
 /// Pushes the first value of `input`, which the server's own encoder has written.

@@ -19,7 +19,7 @@ use corosensei::{Coroutine, CoroutineResult};
 use meter::Meter;
 pub use meter::{Halt, MEMORY_BYTES_MAX, STEPS_MAX};
 pub use number::{put_number, take_number, truncate};
-use pinion_command::protocol::resp::{OwnedRequest, Protocol};
+use pinion_protocol::resp::{OwnedRequest, Protocol};
 pub use stack::{Done, Error, Lua, Native, Return, Slot, Standard, Type};
 use state::{Shared, State};
 

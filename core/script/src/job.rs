@@ -7,13 +7,13 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use pinion_cluster::coordinator::{Job, Preparation, Program, Run};
-use pinion_command::command::transaction::Step;
-use pinion_command::command::{Callee, NO_SCRIPT, ScriptAsk};
-use pinion_command::protocol::resp::{Encoder, OwnedRequest};
-use pinion_shard::operation::{Operation, OperationBuf};
-use pinion_shard::part::{Part, parts};
-use pinion_shard::transaction::{Abort, Footprint, Link, Session};
-use pinion_shard::{Keyspace, REDIS_KEYSPACE, ReplyError};
+use pinion_command::transaction::Step;
+use pinion_command::{Callee, NO_SCRIPT, ScriptAsk};
+use pinion_protocol::resp::{Encoder, OwnedRequest};
+use pinion_state::operation::{Operation, OperationBuf};
+use pinion_state::part::{Part, parts};
+use pinion_state::transaction::{Abort, Footprint, Link, Session};
+use pinion_state::{Keyspace, REDIS_KEYSPACE, ReplyError};
 use smallvec::SmallVec;
 
 use super::commands::Commands;
@@ -143,7 +143,7 @@ impl Program for ScriptJob {
         }
         Some(Box::pin(async move {
             // The last run may have failed because the libraries have changed.
-            if self.has_used_libraries.take() && !pinion_wal::planted::is("stale-libraries-reused") {
+            if self.has_used_libraries.take() && !pinion_io::planted::is("stale-libraries-reused") {
                 self.ticket.set(self.scripts.registry.admit(false));
             }
             for wanted in self.steps.iter().filter_map(|(_, wanted)| *wanted) {
@@ -209,7 +209,7 @@ impl ScriptJob {
                 Err(Stop::Failed(text)) => runner.encoded(|encoder| encoder.error(&text)),
                 Err(Stop::Aborted(abort)) => return Err(abort),
                 Err(Stop::Ended(text)) => {
-                    if !pinion_wal::planted::is("halted-script-keeps-writes") {
+                    if !pinion_io::planted::is("halted-script-keeps-writes") {
                         session.end_job(false);
                         session.begin_job();
                     }
@@ -355,7 +355,7 @@ impl Runner<'_> {
         let compiled = script.clone();
         self.drive(false, STEPS_MAX, move |lua| task::compile(lua, &compiled)).await?;
         if self.is_short_of_space() && !registry::has_script(self.session, script.digest).await? {
-            return Err(Stop::at_limit(pinion_command::command::CommandError::NO_SPACE));
+            return Err(Stop::at_limit(pinion_command::CommandError::NO_SPACE));
         }
         registry::store_script(self.session, &script).await?;
         Ok(script.digest)

@@ -1,7 +1,7 @@
 //! Lua scripts and functions. A script runs once, on the node of its client, as a job of the
 //! coordinator. Only its effects are replicated.
 //!
-//! This crate is internal, and has no stable API. Start with [`job`]. Each core has its own [`Scripts`].
+//! Start with [`job`]. Each core has its own [`Scripts`].
 //!
 //! | module | job |
 //! |---|---|
@@ -19,7 +19,7 @@ mod busy;
 mod commands;
 mod convert;
 mod engine;
-mod job;
+pub mod job;
 mod libraries;
 mod library;
 mod mailbox;
@@ -35,10 +35,10 @@ use std::cell::RefCell;
 pub use busy::Busy;
 pub use job::job;
 pub use mailbox::{Answer, Coverage, Mailbox, Question};
+use pinion_command::Databases;
 use pinion_command::acl::{Denied, Identity, Users};
-use pinion_command::command::Databases;
-use pinion_command::protocol::resp::Protocol;
-use pinion_host::ConnId;
+use pinion_protocol::resp::Protocol;
+use pinion_runtime::ConnId;
 pub use registry::{LIBRARIES, library_texts};
 
 /// What the scripts of one core share.
@@ -78,7 +78,7 @@ pub struct Caller {
     /// Its selected database, and the number of databases.
     pub databases: Databases,
     /// The error for commands that add data, if the server is short of memory or disk space.
-    pub growth_refusal: Option<pinion_command::command::CommandError<'static>>,
+    pub growth_refusal: Option<pinion_command::CommandError<'static>>,
     /// Seeds random choices, so that every run of the job makes the same ones.
     pub seed: u64,
 }

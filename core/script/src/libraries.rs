@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_command::protocol::dump;
-use pinion_command::protocol::resp::Encoder;
-use pinion_shard::glob_matches;
-use pinion_shard::rdb::{self, Text};
+use pinion_protocol::dump;
+use pinion_protocol::resp::Encoder;
+use pinion_state::glob_matches;
+use pinion_state::rdb::{self, Text};
 
 use super::source::{Failure, Flags, Function, SOURCE_BYTES_MAX, Source, failure};
 
@@ -103,7 +103,7 @@ impl Libraries {
             rdb::put_string(&library.source.text, usize::MAX, &mut out);
         }
         out.extend_from_slice(&rdb::VERSION.to_le_bytes());
-        out.extend_from_slice(&rdb::crc64(0, &out).to_le_bytes());
+        out.extend_from_slice(&pinion_state::rdb::crc64(0, &out).to_le_bytes());
         out
     }
 

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-use pinion_command::protocol::bus::Space;
-use pinion_host::ConnId;
-use pinion_shard::transaction::{Scope, TransactionId};
+use pinion_protocol::bus::Space;
+use pinion_runtime::ConnId;
+use pinion_state::transaction::{Scope, TransactionId};
 
 /// A session remembers the receivers of this many channels, if their names have at most this many bytes.
 const COUNTS_MAX: usize = 256;

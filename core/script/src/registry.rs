@@ -22,11 +22,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_shard::operation::keyspace::{Query, Write};
-use pinion_shard::operation::{Encode, OperationBuf};
-use pinion_shard::part::{Part, parts};
-use pinion_shard::transaction::{Abort, Link, Session};
-use pinion_shard::{Command, Key, Keyspace, List, OwnedReply, Read, ReplyError, SYSTEM_DATABASE};
+use pinion_state::operation::keyspace::{Query, Write};
+use pinion_state::operation::{Encode, OperationBuf};
+use pinion_state::part::{Part, parts};
+use pinion_state::transaction::{Abort, Link, Session};
+use pinion_state::{Command, Key, Keyspace, List, OwnedReply, Read, ReplyError, SYSTEM_DATABASE};
 
 use super::libraries::Libraries;
 use super::source::{Digest, Source};
@@ -272,7 +272,7 @@ impl Registry {
             *cache = Cache { epoch, ..Cache::default() };
         }
         let covered =
-            if pinion_wal::planted::is("script-cache-unchecked") { Ticket(u64::MAX) } else { covered };
+            if pinion_io::planted::is("script-cache-unchecked") { Ticket(u64::MAX) } else { covered };
         self.validated.update(|validated| validated.max(covered));
         match (wanted.filter(|_| epoch == cache.epoch), values.next().flatten()) {
             (Some(Wanted::Script(digest)), Some(text)) => {

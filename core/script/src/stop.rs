@@ -1,8 +1,8 @@
 //! How a step of a script job ends early, and whether its writes stay.
 
-use pinion_command::command::CommandError;
-use pinion_command::protocol::resp::{Encoder, Protocol};
-use pinion_shard::transaction::Abort;
+use pinion_command::CommandError;
+use pinion_protocol::resp::{Encoder, Protocol};
+use pinion_state::transaction::Abort;
 
 use super::engine::Halt;
 use super::source::Failure;

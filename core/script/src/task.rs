@@ -2,7 +2,7 @@
 //!
 //! A state caches what it has compiled, by digest. So a task always brings the text with it.
 
-use pinion_command::protocol::resp::{Protocol, Request};
+use pinion_protocol::resp::{Protocol, Request};
 
 use super::convert::Writer;
 use super::engine::{Done, Error, Lua, Slot, Type};

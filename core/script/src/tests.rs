@@ -1,6 +1,6 @@
 //! The sandbox and the limits of the engine. `tests/it/oracle/scripts.rs` compares its results with Redis.
 
-use pinion_command::protocol::resp::{OwnedRequest, Protocol};
+use pinion_protocol::resp::{OwnedRequest, Protocol};
 
 use super::engine::{Ask, Engine, Halt, Run, Step};
 use super::source::Source;

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use pinion_core::command::{LATER, Spec, TABLE};
+use pinion_command::{LATER, Spec, TABLE};
 
-const DIFFERENCES: &str = include_str!("../../command/src/command/differences.txt");
+const DIFFERENCES: &str = include_str!("../../command/src/differences.txt");
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/redis-compatibility.md");
 const BLESS: &str = "PINION_BLESS=1 cargo test -p pinion-core --test it compatibility";
 const COLUMNS_MAX: usize = 100;

@@ -6,8 +6,8 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
-use pinion_core::config::{Config, ConfigError, Given, Hardware, Kind, SETTINGS, Setting, print};
-use pinion_wal::fuzz::Rounds;
+use pinion_config::{Config, ConfigError, Given, Hardware, Kind, SETTINGS, Setting, print};
+use pinion_testkit::fuzz::Rounds;
 
 /// Values that make sense somewhere, or nearly.
 const VALUES: &[&str] = &[

@@ -3,11 +3,11 @@
 
 use std::ops::ControlFlow;
 
-use pinion_core::acl::{Identity, Users};
-use pinion_core::command::{Client, Server, answer, resolve};
-use pinion_core::resp::limits::{ARGUMENTS_MAX, LINE_BYTES_MAX, REQUEST_BYTES_MAX};
-use pinion_core::resp::{Arguments, Encoder, Limits, Next, Parser};
-use pinion_wal::fuzz::Rounds;
+use pinion_command::acl::{Identity, Users};
+use pinion_command::{Client, Server, answer, resolve};
+use pinion_protocol::resp::limits::{ARGUMENTS_MAX, LINE_BYTES_MAX, REQUEST_BYTES_MAX};
+use pinion_protocol::resp::{Arguments, Encoder, Limits, Next, Parser};
+use pinion_testkit::fuzz::Rounds;
 
 /// Streams that mutations start from.
 const CORPUS: &[&[u8]] = &[
@@ -106,7 +106,7 @@ fn run(bytes: &[u8], cuts: &[usize], limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Vec
                     assert!(consumed <= held.len() && request.len() <= ARGUMENTS_MAX);
                     requests.push(request.args(0).map(<[u8]>::to_vec).collect());
                     match resolve(request, &Identity::new(&open.0)) {
-                        Ok((_, pinion_core::command::Action::Local(local))) => {
+                        Ok((_, pinion_command::Action::Local(local))) => {
                             let _ = answer(local, &request, &mut client, &open, &mut replies);
                         }
                         Ok(_) => {}

@@ -1,7 +1,7 @@
 //! Checks that each part of a crate in `core` imports only from the layers below it. Cargo checks the
 //! order of the crates.
 
-use pinion_wal::layers::{Sources, is_within};
+use pinion_testkit::layers::{Sources, is_within};
 
 /// The layers of each crate, lowest first. Parts in one layer may import each other.
 const LAYERS: [(&str, &[&[&str]]); 4] = [

@@ -6,9 +6,10 @@ mod fuzz_resp;
 mod layers;
 mod nodes;
 mod oracle;
+mod planted;
 mod server;
 mod turn;
 
 /// Simulations allocate as much as servers do.
 #[global_allocator]
-static ALLOCATOR: pinion_core::node::Allocator = pinion_core::node::Allocator;
+static ALLOCATOR: pinion_runtime::allocator::Allocator = pinion_runtime::allocator::Allocator;

@@ -64,9 +64,9 @@ mod transactions;
 mod users;
 mod vacancies;
 
-use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
-use pinion_shard::limits::{ELECTION_TICKS, TICK_MS};
-use pinion_wal::disk::sim::Pattern;
+use pinion_server_testkit::{Cluster, ClusterClient, NodeOptions};
+use pinion_state::limits::{ELECTION_TICKS, TICK_MS};
+use pinion_testkit::disk::Pattern;
 
 use crate::turn::{seed, words};
 
@@ -192,7 +192,7 @@ fn who_joins_serves_when_it_votes() {
             let replicas =
                 node.machines().flat_map(|core| core.owner().ids().map(|id| core.owner().replica(id)));
             assert!(
-                replicas.flatten().all(pinion_shard::node::Node::is_voter),
+                replicas.flatten().all(pinion_shard::consensus::node::Node::is_voter),
                 "node {gone} serves too early"
             );
             true

@@ -1,7 +1,7 @@
 //! Building a blob file: values go in, bytes of a file and references come out.
 
-use pinion_wal::crypto::FileKey;
-use pinion_wal::disk::BLOCK_BYTES;
+use pinion_io::crypto::FileKey;
+use pinion_io::disk::BLOCK_BYTES;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{BlobInfo, BlobRef};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::crypto::KeyId;
+use pinion_io::collect::CollectTree as _;
+use pinion_io::crypto::KeyId;
 
 use super::BlobInfo;
 use crate::format::FileNumber;

@@ -7,7 +7,7 @@
 use std::cell::{Cell as StdCell, RefCell};
 use std::rc::Rc;
 
-use pinion_wal::disk::{Disk, DiskOp, FileId};
+use pinion_io::disk::{Disk, DiskOp, FileId};
 use rustc_hash::FxHashMap;
 
 use super::{BlobInfo, BlobRef};

@@ -1,5 +1,5 @@
-use pinion_wal::disk::BLOCK_BYTES;
-use pinion_wal::fuzz::{Rounds, scribble};
+use pinion_io::disk::BLOCK_BYTES;
+use pinion_testkit::fuzz::{Rounds, scribble};
 
 use super::garbage::Usage;
 use super::*;

@@ -85,7 +85,7 @@ impl Judge<'_> {
 
     /// Whether the next version stays. `bottom` tells whether no older version of the key lies deeper.
     pub fn keeps(&mut self, at: Timestamp, tombstone: bool, bottom: impl FnOnce() -> bool) -> bool {
-        if tombstone && pinion_wal::planted::is("tombstone-dropped-under-reader") {
+        if tombstone && pinion_io::planted::is("tombstone-dropped-under-reader") {
             return false;
         }
         if at > self.rules.safe_point {

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use pinion_wal::task::Class;
+use pinion_io::task::Class;
 
 use super::{Seat, locked};
 use crate::engine::EngineShared;
@@ -43,7 +43,7 @@ pub(super) struct Jobs {
 
 impl Seat {
     /// Whether it has time for a sibling's job: it is idle, and compacts for no other engine.
-    fn has_time(&self, now: pinion_wal::Mono) -> bool {
+    fn has_time(&self, now: pinion_io::Mono) -> bool {
         self.is_idle(now) && self.is_free.load(Ordering::Relaxed)
     }
 

@@ -24,7 +24,7 @@
 //! The first record of a file holds the whole state; each later one changes it.
 
 use bytes::Bytes;
-use pinion_wal::crypto::{FileKey, WrappedKey};
+use pinion_io::crypto::{FileKey, WrappedKey};
 use pinion_wal::{LogIndex, Term};
 
 use crate::blob::{BlobInfo, Share};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::crypto::{FileKey, KeyId, Keys, Opener, Sealer, Unopened};
+use pinion_io::crypto::{FileKey, KeyId, Keys, Opener, Sealer, Unopened};
 
 use super::State;
 use super::edit::{SEALED, put_field};

@@ -9,7 +9,7 @@
 //! A record is written once, into blocks that were never written before. So a sector is zero (not written), valid, or
 //! damaged. Only the last record may lack sectors: then the write was cut short and the record was never acknowledged.
 
-use pinion_wal::disk::BLOCK_BYTES;
+use pinion_io::disk::BLOCK_BYTES;
 
 use crate::error::{Corruption, Flaw};
 use crate::format::{Origin, checksum, corruption};

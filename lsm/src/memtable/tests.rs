@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_wal::seeds::seed;
+use pinion_testkit::seeds::seed;
 
 use super::*;
 use crate::cell::OwnedCell;

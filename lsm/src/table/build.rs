@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::crypto::FileKey;
-use pinion_wal::disk::BLOCK_BYTES;
+use pinion_io::crypto::FileKey;
+use pinion_io::disk::BLOCK_BYTES;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::TableInfo;
 use super::block::{BlockBuilder, compare};
 use super::envelope::{Compression, Kind, Scratch, seal};
-use super::filter;
 use super::footer::{FOOTER_BYTES, Footer};
 use super::index::{Handle, IndexBuilder, separator};
 use super::partition::{BlockPlace, Extent};
+use super::{TableInfo, filter};
 use crate::blob::{BlobRef, Share};
 use crate::cell::Stored;
 use crate::format::{FileNumber, Origin};

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use pinion_wal::planted;
+use pinion_io::planted;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::partition::Extent;

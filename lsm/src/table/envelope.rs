@@ -19,7 +19,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 
 use lz4_flex::block::CompressTable;
-use pinion_wal::crypto::{DataKey, TAG_BYTES, nonce};
+use pinion_io::crypto::{DataKey, TAG_BYTES, nonce};
 use zstd::zstd_safe::{CCtx, DCtx};
 
 use crate::error::{Flaw, ReadError};
@@ -161,7 +161,7 @@ pub(crate) fn falsify(bytes: &mut [u8], offset: usize, origin: Origin, rng: &mut
     let end = |bytes: &[u8]| bytes.len().min(offset + stored_bytes(&bytes[offset..]) as usize);
     let from = offset + if rng.u8(..4) == 0 { 4 } else { ENVELOPE_BYTES };
     let to = end(bytes);
-    pinion_wal::fuzz::scribble(&mut bytes[from..to], rng);
+    pinion_testkit::fuzz::scribble(&mut bytes[from..to], rng);
     let crc = checksum(origin, offset as u64, &[&bytes[offset + 4..end(bytes)]]);
     bytes[offset..offset + 4].copy_from_slice(&crc.to_le_bytes());
 }

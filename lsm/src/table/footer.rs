@@ -19,7 +19,7 @@
 //! | 108 | | zeros |
 //! | 4092 | 4 | CRC-32C over (tree, number, offset) and the bytes before |
 
-use pinion_wal::disk::BLOCK_BYTES;
+use pinion_io::disk::BLOCK_BYTES;
 
 use super::index::Handle;
 use crate::error::{Flaw, ReadError};

@@ -1,6 +1,6 @@
 //! Tables whose checksums are right and whose contents make no sense: errors, or rows, and never a panic.
 
-use pinion_wal::fuzz::{Rounds, scribble};
+use pinion_testkit::fuzz::{Rounds, scribble};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::envelope::{Compression, falsify, stored_bytes};

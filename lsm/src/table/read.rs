@@ -4,8 +4,8 @@ use std::cell::{Cell as StdCell, OnceCell, Ref};
 use std::ops::Range;
 use std::rc::Rc;
 
-use pinion_wal::disk::{BLOCK_BYTES, Disk, DiskOp, FileId};
-use pinion_wal::task::yield_now;
+use pinion_io::disk::{BLOCK_BYTES, Disk, DiskOp, FileId};
+use pinion_io::task::yield_now;
 
 use super::block::{Block, Found, RowSet, compare};
 use super::damage::Quarantine;

@@ -2,7 +2,7 @@
 //!
 //! A compressed data block mostly lies across two blocks of the disk. In sectors of 512 bytes it is half as much to transfer, into one page of memory.
 
-use pinion_wal::disk::{AlignedBuf, Disk, DiskOp, Done, FileId, OpFuture};
+use pinion_io::disk::{AlignedBuf, Disk, DiskOp, Done, FileId, OpFuture};
 
 use crate::buffers;
 use crate::error::ReadError;
@@ -59,8 +59,8 @@ impl Drop for Bytes {
 
 #[cfg(test)]
 mod tests {
-    use pinion_wal::disk::sim::{Faults, SimDisk};
-    use pinion_wal::disk::{Access, block_on};
+    use pinion_io::disk::{Access, block_on};
+    use pinion_testkit::disk::{Faults, SimDisk};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::crypto::{DataKey, Keys};
+use pinion_io::collect::CollectTree as _;
+use pinion_io::crypto::{DataKey, Keys};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::TableInfo;

@@ -1,9 +1,8 @@
 use std::fmt::Write as _;
-
 use std::rc::Rc;
 
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::disk::{Access, AlignedBuf, Disk, block_on};
+use pinion_io::disk::{Access, AlignedBuf, Disk, block_on};
+use pinion_testkit::disk::{Faults, SimDisk};
 
 use super::block::{Block, BlockBuilder, Found};
 use super::envelope::{Compression, Kind, Place};
@@ -411,7 +410,7 @@ fn a_damaged_filter_costs_the_rows_of_its_partition_and_no_others() {
 
 #[test]
 fn a_modified_or_moved_encrypted_block_with_a_correct_checksum_is_damage() {
-    let key = pinion_wal::crypto::KeyRing::simulated(0).new_data_key([3; 32]).unwrap();
+    let key = pinion_io::crypto::KeyRing::simulated(0).new_data_key([3; 32]).unwrap();
     let seal = |key| {
         let mut out = Vec::new();
         envelope::seal(

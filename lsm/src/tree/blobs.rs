@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use pinion_wal::disk::{DiskError, FileId};
+use pinion_io::disk::{DiskError, FileId};
 
 use super::TreeShared;
 use super::written::Written;

@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
 
 use crate::gate::Timer;
 

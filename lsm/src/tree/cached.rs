@@ -13,7 +13,7 @@
 
 use std::rc::Rc;
 
-use pinion_wal::planted;
+use pinion_io::planted;
 
 use super::{Get, TreeShared};
 use crate::cell::Cell;

@@ -7,8 +7,8 @@
 
 use std::rc::Rc;
 
-use pinion_wal::crypto::FileKey;
-use pinion_wal::disk::{Cause, Disk, DiskError};
+use pinion_io::crypto::FileKey;
+use pinion_io::disk::{Cause, Disk, DiskError};
 
 use super::jobs::Backoff;
 use super::{Tree, TreeShared};
@@ -20,7 +20,7 @@ use crate::manifest::{CreateError, Manifest};
 use crate::table::Table;
 
 /// Directories of checkpoints that are being made or removed.
-pub(crate) const UNFINISHED: &str = "unfinished-";
+pub const UNFINISHED: &str = "unfinished-";
 
 /// Where the checkpoints of a tree are made and removed, one at a time.
 pub(super) fn unfinished_dir(tree: TreeId) -> String {
@@ -134,7 +134,7 @@ impl TreeShared {
         state.next_number = self.progress.next_number();
         let manifest = Manifest::create(&disk.within(dir), self.id, number, &state).await;
         let keys = manifest.map_err(CreateError::into_disk)?.keys_with(&state);
-        if !pinion_wal::planted::is("checkpoint-directory-sync-lost") {
+        if !pinion_io::planted::is("checkpoint-directory-sync-lost") {
             disk.sync_dir(dir).await?;
         }
         Ok((state.boundary, keys))

@@ -6,8 +6,8 @@
 
 use std::rc::Rc;
 
-use pinion_wal::disk::{Cause, DiskError, OpKind};
-use pinion_wal::task::Class;
+use pinion_io::disk::{Cause, DiskError, OpKind};
+use pinion_io::task::Class;
 
 use super::jobs::Backoff;
 use super::{KeyRange, Tree, TreeShared};

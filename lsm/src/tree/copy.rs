@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::disk::{BLOCK_BYTES, Disk};
+use pinion_io::collect::CollectTree as _;
+use pinion_io::disk::{BLOCK_BYTES, Disk};
 
 use super::Tree;
 use super::checkpoint::unreadable;

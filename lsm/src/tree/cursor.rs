@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use pinion_wal::task::Spawner;
+use pinion_io::task::Spawner;
 
 use super::excise::Excision;
 use crate::blob::{BlobRef, ValuesAhead};

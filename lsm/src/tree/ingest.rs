@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::disk::{Access, DiskError, DiskOp, FileId};
+use pinion_io::collect::CollectTree as _;
+use pinion_io::disk::{Access, DiskError, DiskOp, FileId};
 
 use super::checkpoint::unreadable;
 use super::excise::{Excision, Span};
@@ -230,7 +230,7 @@ impl TreeShared {
 
     /// Whoever copied a file may not have waited for the disk.
     async fn sync_linked(&self, file: FileId) -> Result<(), DiskError> {
-        if !pinion_wal::planted::is("ingested-before-sync") {
+        if !pinion_io::planted::is("ingested-before-sync") {
             self.engine.disk.sync(file).await?;
         }
         Ok(())

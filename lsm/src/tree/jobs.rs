@@ -8,8 +8,8 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use pinion_wal::disk::{DiskError, OpKind};
-use pinion_wal::task::Class;
+use pinion_io::disk::{DiskError, OpKind};
+use pinion_io::task::Class;
 
 use super::author::Author;
 use super::excise::Excision;
@@ -86,7 +86,7 @@ impl TreeShared {
         };
         let bytes = written.bytes();
         let mut recorded = boundary.clone();
-        if pinion_wal::planted::is("replay-from-wrong-index") {
+        if pinion_io::planted::is("replay-from-wrong-index") {
             recorded.index.0 = recorded.index.0.saturating_sub(1).max(self.flushed.borrow().index.0);
         }
         let edit = Edit { boundary: Some(recorded), ..written.edit(0) };
@@ -151,7 +151,7 @@ impl TreeShared {
             prefetched -= 1;
             self.forget_row(&key);
             if excised.is_some_and(|excision| excision.covers(&key))
-                && !pinion_wal::planted::is("excised-rows-flushed")
+                && !pinion_io::planted::is("excised-rows-flushed")
             {
                 walk.next();
                 self.engine.spawner.pace().await;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::planted;
+use pinion_io::collect::CollectTree as _;
+use pinion_io::planted;
 
 use super::TreeShared;
 use super::excise::Span;

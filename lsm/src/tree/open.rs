@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use pinion_io::collect::CollectTree as _;
+use pinion_io::disk::{Access, Cause, Disk, DiskError, FileId};
 use pinion_wal::LogIndex;
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::disk::{Access, Cause, Disk, DiskError, FileId};
 
 use super::checkpoint::{remove_all, unfinished_dir};
 use crate::blob::BlobFile;

@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use pinion_wal::disk::{Access, AlignedBuf, DiskError, DiskOp, Done, FileId, OpFuture};
+use pinion_io::disk::{Access, AlignedBuf, DiskError, DiskOp, Done, FileId, OpFuture};
 
+use super::author::Author;
+use super::written::Written;
 use crate::blob::{BlobBuilder, REF_BYTES};
 use crate::buffers;
 use crate::cell::{Cell, Stored};
@@ -18,9 +20,6 @@ use crate::options::Options;
 use crate::table::block::RowSet;
 use crate::table::{TableBuilder, TableOptions};
 use crate::tact::PIECE_BYTES;
-
-use super::author::Author;
-use super::written::Written;
 
 /// Bytes written at once.
 const WRITE_BYTES: usize = 256 << 10;
@@ -236,7 +235,7 @@ impl<'a> Output<'a> {
         }
         writer.last_written().await?;
         assert_eq!(writer.written, info.file_bytes());
-        if !pinion_wal::planted::is("blobs-not-synced") {
+        if !pinion_io::planted::is("blobs-not-synced") {
             self.author.engine.disk.sync(writer.file).await?;
         }
         self.done.blobs.push((info, writer.file));

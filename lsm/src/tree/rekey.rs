@@ -10,7 +10,7 @@
 
 use std::rc::Rc;
 
-use pinion_wal::task::Class;
+use pinion_io::task::Class;
 
 use super::TreeShared;
 use crate::manifest::{Edit, Manifest};

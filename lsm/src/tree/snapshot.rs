@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_wal::planted;
+use pinion_io::planted;
 
 use super::{Memtables, Tree, View};
 use crate::ids::Timestamp;

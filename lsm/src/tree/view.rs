@@ -89,7 +89,7 @@ impl Memtables {
             if let Some(excision) = sealed.excised.as_ref().filter(|excision| excision.covers(key)) {
                 return Err(Some(&excision.instead));
             }
-            if !pinion_wal::planted::is("unflushed-row-evicted")
+            if !pinion_io::planted::is("unflushed-row-evicted")
                 && let Some(found) = sealed.memtable.get(key, hash, at, &mut with)
             {
                 return Ok(found);

@@ -1,6 +1,6 @@
 //! Whole, synced files that no edit names yet. What cannot be removed of them is a leftover for the next open.
 
-use pinion_wal::disk::{Access, Disk, DiskError, DiskOp, FileId};
+use pinion_io::disk::{Access, Disk, DiskError, DiskOp, FileId};
 
 use crate::blob::BlobInfo;
 use crate::format::{blob_path, table_path, tree_dir};

@@ -1,9 +1,9 @@
 //! What is read of tables that are not cached.
 
+use pinion_io::disk::OpKind;
 use pinion_lsm::{Boundary, Cell, Compression, Get, IoClass, KeyRange, Options, Timestamp, Tree};
+use pinion_testkit::disk::{Fault, Faults, Pattern, Rule, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Pattern, Rule, SimDisk};
 
 use crate::disk::World;
 

@@ -1,8 +1,8 @@
 //! How much is written and held for the rows that are put: counts of bytes, the same on every machine.
 
 use pinion_lsm::{Boundary, Cell, Options, Timestamp, Tree};
+use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::sim::{Faults, SimDisk};
 
 use crate::disk::{World, key};
 

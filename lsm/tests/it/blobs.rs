@@ -1,12 +1,12 @@
 //! Large values: where they are, what a read of one costs, and how the space of old ones comes back.
 
+use pinion_io::disk::Driver;
 use pinion_lsm::{
     Boundary, Cell, CheckpointError, Flaw, Get, KeyRange, OpenError, OwnedCell, ReadError, Timestamp, Tree,
     TreeId,
 };
+use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::Driver;
-use pinion_wal::disk::sim::{Faults, Image, Pattern, SimDisk};
 
 use crate::disk::{World, fill, key, sim};
 

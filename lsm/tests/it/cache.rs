@@ -2,9 +2,10 @@
 
 use std::task::{Context, Waker};
 
+use pinion_io::Mono;
 use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree, TreeId};
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::{LogIndex, Mono};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_wal::LogIndex;
 
 use crate::disk::{World, key};
 

@@ -1,12 +1,12 @@
 //! Checkpoints: what they hold, what they cost, and what is left when they fail.
 
 use bytes::Bytes;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::{Access, AlignedBuf, Cause, Driver, OpKind};
 use pinion_lsm::copy::{CopiedFile, ManifestFile, contents, directories};
 use pinion_lsm::{Boundary, CheckpointError, KeyRange, Timestamp, Tree, remove_all};
+use pinion_testkit::disk::{Fault, Faults, Image, Pattern, Rule, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::sim::{Fault, Faults, Image, Pattern, Rule, SimDisk};
-use pinion_wal::disk::{Access, AlignedBuf, Cause, Driver, OpKind};
 
 use crate::disk::{TREE, World, expected, fill, key, sim};
 

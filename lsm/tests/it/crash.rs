@@ -2,8 +2,8 @@
 //!
 //! Sizes come from `PINION_STRIDE` (every how manieth case is tried; 1 tries all) and `PINION_SEEDS`.
 
-use pinion_lsm::harness::{Report, WORKLOADS, Workload, crash_points, failing_operations, flipped_bytes};
-use pinion_wal::seeds::{Seeds, size};
+use pinion_lsm_testkit::{Report, WORKLOADS, Workload, crash_points, failing_operations, flipped_bytes};
+use pinion_testkit::seeds::{Seeds, size};
 
 fn check(name: &str, stride: u64, seeds: u64, run: impl Fn(Workload, u64, u64) -> Report) {
     let stride = size("PINION_STRIDE", stride);

@@ -1,9 +1,9 @@
 //! Engines that compact for each other.
 
+use pinion_io::Mono;
+use pinion_io::disk::OpKind;
 use pinion_lsm::{Cache, Cell, Compression, Crew, Engine, Options, Timestamp, Tree};
-use pinion_wal::Mono;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};
+use pinion_testkit::disk::{Fault, Faults, Rule, SimDisk};
 
 use crate::disk::{World, expected, fill, key};
 

@@ -4,16 +4,17 @@ use std::cell::Cell as StdCell;
 use std::future::Future;
 use std::rc::Rc;
 
+use pinion_io::crypto::Keys;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::{Cause, Disk, Driver, OpKind, block_on};
+use pinion_io::task::Tasks;
+use pinion_io::{Mono, Ticks};
 use pinion_lsm::{
     Boundary, Cache, Cell, Compression, Engine, Flaw, Get, KeyRange, OpenError, Options, OwnedCell,
     ReadError, Timestamp, Tree, TreeId,
 };
-use pinion_wal::crypto::Keys;
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::sim::{Fault, Faults, Image, Pattern, SimDisk};
-use pinion_wal::disk::{Cause, Disk, Driver, OpKind, block_on};
-use pinion_wal::task::Tasks;
-use pinion_wal::{LogIndex, Mono, Ticks};
+use pinion_testkit::disk::{Fault, Faults, Image, Pattern, SimDisk};
+use pinion_wal::LogIndex;
 
 pub(crate) const TREE: TreeId = TreeId(16);
 
@@ -266,7 +267,7 @@ fn a_compaction_that_does_not_fit_lets_smaller_ones_pass() {
 #[test]
 fn an_edit_that_does_not_fit_goes_to_a_new_manifest() {
     let mut faults = Faults::default();
-    faults.rules.push(pinion_wal::disk::sim::Rule {
+    faults.rules.push(pinion_testkit::disk::Rule {
         kind: Some(OpKind::Write),
         path_part: "MANIFEST-".to_owned(),
         nth: 2,
@@ -290,7 +291,7 @@ fn an_edit_that_does_not_fit_goes_to_a_new_manifest() {
 fn retries_on_a_full_disk_keep_no_file_open() {
     let mut faults = Faults::default();
     let mut full = |part: &str, nth| {
-        faults.rules.push(pinion_wal::disk::sim::Rule {
+        faults.rules.push(pinion_testkit::disk::Rule {
             kind: Some(OpKind::Write),
             path_part: part.to_owned(),
             nth,
@@ -374,7 +375,7 @@ fn a_cursor_goes_on_where_a_read_failed() {
     for nth in 1..30 {
         let mut faults = Faults::default();
         let (path_part, fault) = (".table".to_owned(), Fault::Error(5));
-        faults.rules.push(pinion_wal::disk::sim::Rule {
+        faults.rules.push(pinion_testkit::disk::Rule {
             kind: Some(OpKind::Read),
             path_part,
             nth,
@@ -422,7 +423,7 @@ fn a_failed_edit_poisons_the_engine() {
         let mut faults = Faults::default();
         let path_part = part.to_owned();
         let fault = Fault::Error(errno);
-        faults.rules.push(pinion_wal::disk::sim::Rule {
+        faults.rules.push(pinion_testkit::disk::Rule {
             kind: Some(kind),
             path_part,
             nth,
@@ -477,7 +478,7 @@ fn trees_take_turns_at_compacting() {
         fill(&busy, 1, 1);
         world.run();
         if unreadable {
-            let rule = pinion_wal::disk::sim::Rule {
+            let rule = pinion_testkit::disk::Rule {
                 kind: Some(OpKind::Read),
                 path_part: "tree-00000016/".into(),
                 nth: 1,
@@ -550,7 +551,7 @@ fn a_large_state_is_not_written_with_every_edit() {
 #[test]
 fn a_new_manifest_waits_for_files() {
     for (kind, part, nth) in [(OpKind::Open, "MANIFEST-", 2), (OpKind::SyncDir, "tree-", 6)] {
-        let rule = pinion_wal::disk::sim::Rule {
+        let rule = pinion_testkit::disk::Rule {
             kind: Some(kind),
             path_part: part.to_owned(),
             nth,
@@ -583,7 +584,7 @@ fn a_failed_flush_starts_over() {
     ] {
         let mut faults = Faults::default();
         let (path_part, fault) = (part.to_owned(), Fault::Error(errno));
-        faults.rules.push(pinion_wal::disk::sim::Rule {
+        faults.rules.push(pinion_testkit::disk::Rule {
             kind: Some(kind),
             path_part,
             nth,
@@ -662,9 +663,9 @@ fn exchanged_blocks_are_refused_and_others_are_served() {
 /// D3: and a checksum without its position would serve them.
 #[test]
 fn a_checksum_without_position_is_caught() {
-    pinion_wal::planted::plant("block-checksum-without-position");
+    pinion_io::planted::plant("block-checksum-without-position");
     let found = reads_of_exchanged_blocks();
-    pinion_wal::planted::plant("");
+    pinion_io::planted::plant("");
     assert!(found.is_err_and(|what| what.starts_with("key ")), "wrong answers");
 }
 

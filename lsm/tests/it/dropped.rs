@@ -1,8 +1,8 @@
 //! What goes without a write: whole trees, dead tables, old versions.
 
 use pinion_lsm::{Boundary, Cell, KeyRange, OpenError, Timestamp, Tree};
+use pinion_testkit::disk::{Faults, Pattern, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 
 use crate::disk::{TREE, World, expected, fill, key, sim};
 
@@ -24,8 +24,8 @@ fn a_dropped_tree_is_gone() {
         again.driver.halt_after(Some(point));
         let engine = again.engine.clone();
         let dropping = async move { engine.drop_tree(TREE).await };
-        let done = pinion_wal::disk::run_until(&again.disk, &mut again.driver, None, dropping);
-        for pattern in pinion_wal::disk::sim::PATTERNS {
+        let done = pinion_io::disk::run_until(&again.disk, &mut again.driver, None, dropping);
+        for pattern in pinion_testkit::disk::PATTERNS {
             let image = again.driver.crashed(pattern, point);
             let mut after = World::new(SimDisk::from_image(image, 1, Faults::default()));
             let engine = after.engine.clone();

@@ -1,9 +1,9 @@
 //! Encrypted trees: conversion, rotation, missing keys and checkpoints.
 
+use pinion_io::crypto::{KeyError, KeyId, KeyInUse, KeyRing, Keys};
 use pinion_lsm::{Boundary, Cell, Compression, OpenError, Options, Timestamp, Tree, copy};
+use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::crypto::{KeyError, KeyId, KeyInUse, KeyRing, Keys};
-use pinion_wal::disk::sim::{Faults, Image, Pattern, SimDisk};
 
 use crate::disk::{TREE, World};
 

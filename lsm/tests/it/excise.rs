@@ -1,9 +1,9 @@
 //! Excisions: what they cost, who still sees what was there, and when its files go.
 
+use pinion_io::disk::OpKind;
 use pinion_lsm::{Boundary, Cache, Engine, KeyRange, Options, Timestamp, Tree};
+use pinion_testkit::disk::{Fault, Faults, Pattern, Rule, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Pattern, Rule, SimDisk};
 
 use crate::disk::{World, expected, fill, key, sim};
 

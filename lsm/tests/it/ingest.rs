@@ -1,9 +1,9 @@
 //! Ingestion: whose tables a tree takes over, what it refuses, and what is left of it.
 
+use pinion_io::disk::{Access, AlignedBuf};
 use pinion_lsm::{Boundary, CheckpointError, Ingestion, KeyRange, OpenError, Timestamp, Tree, TreeId};
+use pinion_testkit::disk::{Faults, Pattern, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
-use pinion_wal::disk::{Access, AlignedBuf};
 
 use crate::disk::{TREE, World, expected, fill, key, sim};
 use crate::excise::files;

@@ -4,11 +4,12 @@ use std::cell::Cell as StdCell;
 use std::future::Future;
 use std::rc::Rc;
 
+use pinion_io::Ticks;
+use pinion_io::disk::{Disk, block_on};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Boundary, Cache, Cell, Engine, Get, KeyRange, OpenError, Options, Timestamp, Tree, TreeId};
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::disk::{Disk, block_on};
-use pinion_wal::task::Tasks;
-use pinion_wal::{LogIndex, Ticks};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_wal::LogIndex;
 
 struct Still(StdCell<u64>);
 

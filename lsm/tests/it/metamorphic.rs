@@ -1,8 +1,8 @@
 //! The same operations under many options give the same answers.
 
-use pinion_lsm::harness::{Reopens, Setting, operations_under};
 use pinion_lsm::{Compression, Options};
-use pinion_wal::seeds::{Seeds, size};
+use pinion_lsm_testkit::{Reopens, Setting, operations_under};
+use pinion_testkit::seeds::{Seeds, size};
 
 /// From a flush after every entry to memtables that hold everything, from a table for every key to one for all.
 pub fn settings() -> Vec<(&'static str, Setting)> {

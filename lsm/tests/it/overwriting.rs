@@ -1,7 +1,7 @@
 //! The versions that views and snapshots read are neither overwritten nor compacted.
 
 use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree};
-use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_testkit::disk::{Faults, SimDisk};
 
 use crate::disk::World;
 
@@ -42,7 +42,7 @@ fn compactions_keep_a_version_until_its_snapshot_is_dropped() {
 #[cfg(debug_assertions)]
 fn losing_the_version_of_a_reader_is_caught() {
     let test = "overwriting::a_version_is_overwritten_only_while_no_view_exists";
-    pinion_wal::planted::assert_caught("overwritten-under-view", &[test]);
+    pinion_io::planted::assert_caught("overwritten-under-view", &[test]);
     let test = "overwriting::compactions_keep_a_version_until_its_snapshot_is_dropped";
-    pinion_wal::planted::assert_caught("snapshot-compacted", &[test]);
+    pinion_io::planted::assert_caught("snapshot-compacted", &[test]);
 }

@@ -1,9 +1,10 @@
 //! How fast the background writes.
 
+use pinion_io::Mono;
+use pinion_io::disk::Driver;
 use pinion_lsm::{Boundary, Cell, Compression, Options, Timestamp, Tree};
-use pinion_wal::disk::Driver;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::{LogIndex, Mono};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_wal::LogIndex;
 
 use crate::disk::{World, key};
 

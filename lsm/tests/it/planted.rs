@@ -1,7 +1,7 @@
 //! Each planted bug is caught, by the cases that are clean without it.
 
-use pinion_lsm::harness::{Report, Workload, crash_points, flipped_bytes, random_operations};
-use pinion_wal::planted::plant;
+use pinion_io::planted::plant;
+use pinion_lsm_testkit::{Report, Workload, crash_points, flipped_bytes, random_operations};
 
 use crate::crew::loss_by_a_failed_loan;
 use crate::ingest::loss_of_a_copied_checkpoint;

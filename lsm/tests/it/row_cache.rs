@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use pinion_lsm::{Boundary, Cell, Get, KeyRange, Options, OwnedCell, Probe, Timestamp, Tree, TreeId};
+use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::sim::{Faults, SimDisk};
 
 use crate::disk::{World, key};
 
@@ -72,7 +72,7 @@ impl Rows {
     /// Ends a read; nothing else goes on meanwhile.
     fn end(&mut self, (probe, expected): Begun) -> Result<(), String> {
         let World { disk, driver, .. } = &mut self.world;
-        let found = pinion_wal::disk::block_on(disk, driver, None, self.tree.read(probe));
+        let found = pinion_io::disk::block_on(disk, driver, None, self.tree.read(probe));
         compare(found.map_err(|error| error.to_string())?.map(|(_, cell)| cell), expected)
     }
 
@@ -202,7 +202,7 @@ fn rows_borrow_unused_memory_and_return_it_before_a_block_is_evicted() {
         let before = rows.tree.metrics().reads.row_hits;
         for _ in 0..turns {
             rows.missed(500, |rows| key(rows.rng.u64(..KEYS)));
-            rows.world.engine.tick(pinion_wal::Mono(0).plus_millis(rows.world.now));
+            rows.world.engine.tick(pinion_io::Mono(0).plus_millis(rows.world.now));
         }
         (rows.tree.metrics().reads.row_hits - before) * 100 / (turns * 500)
     };

@@ -1,7 +1,7 @@
 //! Trees on a simulated disk, against their model.
 
-use pinion_lsm::harness::{RandomRun, random_operations};
-use pinion_wal::seeds::Seeds;
+use pinion_lsm_testkit::{RandomRun, random_operations};
+use pinion_testkit::seeds::Seeds;
 
 /// D3, D8: under random operations every answer is what a map of versions says.
 #[test]

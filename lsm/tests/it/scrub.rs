@@ -1,9 +1,10 @@
 //! What trees tell of themselves: damage that scrubbing finds, and figures.
 
+use pinion_io::Mono;
+use pinion_io::disk::OpKind;
 use pinion_lsm::{Cache, Engine, Lookups, Options, ReadError, ReadMetrics, Tree, TreeId};
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Image, Pattern, Rule, SimDisk};
-use pinion_wal::{LogIndex, Mono};
+use pinion_testkit::disk::{Fault, Faults, Image, Pattern, Rule, SimDisk};
+use pinion_wal::LogIndex;
 
 use crate::disk::{World, expected, fill, key, sim};
 

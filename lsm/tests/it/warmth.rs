@@ -1,9 +1,9 @@
 //! What readers have in the cache stays there while tables are replaced.
 
+use pinion_io::disk::OpKind;
 use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree};
+use pinion_testkit::disk::{Fault, Faults, Rule, SimDisk};
 use pinion_wal::LogIndex;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};
 
 use crate::disk::{World, expected, fill, key, sim};
 

@@ -13,12 +13,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use pinion_wal::{Mono, planted};
+use pinion_io::{Mono, planted};
+use pinion_state::CoreId;
+use pinion_state::limits::ASK_AGAIN_MS;
 
 use super::fetched::Range;
 use super::word::Issued;
-use crate::CoreId;
-use crate::limits::ASK_AGAIN_MS;
 
 /// A core needs `count` timestamps for work that had arrived by `at`.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +63,7 @@ impl State {
 
 /// What the cores of a node share about their request for timestamps.
 #[derive(Debug, Default)]
-pub(crate) struct Combiner {
+pub struct Combiner {
     state: Mutex<State>,
     /// Whether a call waits for core 0.
     is_called: AtomicBool,

@@ -6,17 +6,17 @@
 
 use std::cell::Cell;
 
+use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
-use pinion_wal::{Mono, planted};
+use pinion_state::CoreId;
+use pinion_state::limits::TIME_AGE_MS_MAX;
 
 use super::Combiner;
 use super::word::{Issued, NoTime};
-use crate::CoreId;
-use crate::limits::TIME_AGE_MS_MAX;
 
 /// The timestamps that one core needs, and those that it has.
 #[derive(Debug, Default)]
-pub(crate) struct Fetched {
+pub struct Fetched {
     /// Tells the requests of this start from those of earlier ones, whose answers may still come.
     pub seed: u64,
     /// Timestamps that were asked for in this turn and not had.

@@ -5,11 +5,11 @@
 //! replica that is catching up applies old ceilings. A reading therefore counts only if it agrees
 //! with the one before it.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::Now;
+use pinion_state::limits::{CEILING_WINDOW_MS, CLOCK_STEP_MS_MAX};
 
 use super::Stored;
-use crate::Now;
-use crate::limits::{CEILING_WINDOW_MS, CLOCK_STEP_MS_MAX};
 
 /// A larger offset is reported, and can be reset. The oracle removes a smaller one by slewing.
 pub const OFFSET_MS_MAX: u64 = CEILING_WINDOW_MS + 2_000;

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
-use pinion_wal::{Mono, planted};
+use pinion_state::Now;
+use pinion_state::limits::{CEILING_RENEWAL_MS, CEILING_WINDOW_MS, CLOCK_ANCHOR_MS, CLOCK_STEP_MS_MAX};
 
 use super::word::{Anchor, Grant, Rate, Word};
-use crate::Now;
-use crate::limits::{CEILING_RENEWAL_MS, CEILING_WINDOW_MS, CLOCK_ANCHOR_MS, CLOCK_STEP_MS_MAX};
 
 /// What the clock group replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

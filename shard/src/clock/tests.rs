@@ -1,5 +1,5 @@
+use pinion_io::Mono;
 use pinion_lsm::Timestamp;
-use pinion_wal::Mono;
 
 use super::*;
 

@@ -3,10 +3,9 @@
 //! Time never goes back, and what has expired is gone: no clock that is wrong may be believed for a moment. So the oracle goes by the
 //! latest time that a majority has reached. What was heard is too early by the time that it took to come, which harms nothing.
 
-use pinion_wal::{Mono, planted};
-
-use crate::limits::{CLOCK_STEP_MS_MAX, CLOCK_WRONG_MS, LEASE_MS, MEMBERS_MAX};
-use crate::{NodeId, Now};
+use pinion_io::{Mono, planted};
+use pinion_state::limits::{CLOCK_STEP_MS_MAX, CLOCK_WRONG_MS, LEASE_MS, MEMBERS_MAX};
+use pinion_state::{NodeId, Now};
 
 /// See the module page.
 #[derive(Default)]

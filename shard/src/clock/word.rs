@@ -4,8 +4,8 @@
 //! grant is guarded by a version that is odd while it changes (a sequence lock after H. Boehm, "Can seqlocks get along
 //! with programming language memory models?", 2012); the word itself is one atomic read-modify-write.
 
+use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
-use pinion_wal::{Mono, planted};
 
 use super::sync::{AtomicU64, Ordering, fence, spin_loop};
 

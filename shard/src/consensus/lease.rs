@@ -12,9 +12,9 @@
 
 use std::collections::VecDeque;
 
-use pinion_wal::{Mono, Term, planted};
-
-use crate::limits::LEASE_MS;
+use pinion_io::{Mono, planted};
+use pinion_state::limits::LEASE_MS;
+use pinion_wal::Term;
 
 /// See the module page.
 #[derive(Debug, Default)]

@@ -22,6 +22,13 @@ mod timeouts;
 
 use bytes::Bytes;
 pub use checks::Misuse;
+use pinion_io::planted;
+use pinion_state::ReplicaId;
+use pinion_state::limits::{
+    ELECTION_TICKS, ENTRY_BYTES_MAX, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX,
+    READY_COMMITTED_BYTES_MAX, STUCK_TICKS,
+};
+use pinion_state::membership::configuration::changes;
 use pinion_wal::{LogIndex, Term};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, Config, ProgressState, RawNode, StateRole};
@@ -29,12 +36,6 @@ use tail::Tail;
 use timeouts::Extension;
 
 use crate::consensus::storage::{EntryCache, LogPoint};
-use crate::limits::{
-    ELECTION_TICKS, ENTRY_BYTES_MAX, HAND_OVER_ENTRIES_MAX, HEARTBEAT_TICKS, MEMBERS_MAX,
-    READY_COMMITTED_BYTES_MAX, STUCK_TICKS,
-};
-use crate::membership::configuration::changes;
-use crate::{ReplicaId, planted};
 
 /// Everything a node starts from: what recovery found.
 pub struct Start {
@@ -725,7 +726,6 @@ impl Node {
     }
 
     /// Whether an entry is still here, and changes the configuration.
-    #[cfg(feature = "harness")]
     #[must_use]
     pub fn is_change(&self, index: LogIndex) -> bool {
         self.raw.store().entry(index).is_some_and(|entry| entry.entry_type != EntryType::EntryNormal)

@@ -2,7 +2,7 @@
 //!
 //! A frame is a flat header and, behind it, the entries as they stand in the log: they are not encoded again, and read in
 //! place. `FORMAT.md` gives the bytes. The checksum covers everything, so what a connection garbles is refused whole; what a
-//! frame says is checked against our log before Raft sees it ([`crate::node`]).
+//! frame says is checked against our log before Raft sees it ([`super::node`]).
 
 mod frame;
 mod heartbeats;
@@ -16,10 +16,11 @@ use pinion_wal::LogIndex;
 use raft::eraftpb::{Message, MessageType};
 pub(crate) use vouch::{Question, Vouch};
 
+use pinion_lsm::Timestamp;
+use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, Configuration, CoreId, Layout, NodeId, ReplicaId};
+use pinion_wal::{GroupId, Term};
+
 use crate::consensus::storage::LogPoint;
-use crate::{
-    CATALOG_GROUP, CLOCK_GROUP, Configuration, CoreId, GroupId, Layout, NodeId, ReplicaId, Term, Timestamp,
-};
 
 /// A frame on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +46,7 @@ pub enum Urgency {
 
 /// A frame that was read: entries stay where they are.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Frame(pub(crate) Said);
+pub struct Frame(pub Said);
 
 impl Frame {
     /// Reads a frame.
@@ -123,7 +124,7 @@ impl Frame {
 
 /// What a frame says.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Said {
+pub enum Said {
     /// A message of Raft.
     Raft {
         group: GroupId,
@@ -165,7 +166,7 @@ pub(crate) enum Said {
 
 /// Who leads a group, and who has its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Notice {
+pub struct Notice {
     pub group: GroupId,
     pub from: ReplicaId,
     pub term: Term,
@@ -185,7 +186,7 @@ impl Notice {
 
 /// A member without a replica acknowledges a lasting [`Notice`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Receipt {
+pub struct Receipt {
     pub group: GroupId,
     pub from: ReplicaId,
     pub term: Term,
@@ -195,7 +196,7 @@ pub(crate) struct Receipt {
 
 /// How the core of a follower fares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Condition {
+pub struct Condition {
     /// It would rather not lead.
     pub declines: bool,
     /// Its replica cannot rebuild the state at the end of its log from its own disk.
@@ -210,7 +211,7 @@ pub(crate) struct Condition {
 
 /// How much a core would hinder the groups that it leads. Lower is better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Handicap(u8);
+pub struct Handicap(u8);
 
 impl Handicap {
     pub const NONE: Self = Self(0);
@@ -230,7 +231,7 @@ pub(crate) const fn is_answer(kind: MessageType) -> bool {
 
 /// A leader asks a follower to let the group sleep; or the follower agrees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rest {
+pub struct Rest {
     pub group: GroupId,
     pub from: ReplicaId,
     pub to: ReplicaId,
@@ -244,7 +245,7 @@ pub(crate) struct Rest {
 
 /// A core of a node, since it was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Pulse {
+pub struct Pulse {
     pub node: NodeId,
     pub core: CoreId,
     /// Another one after each start.
@@ -253,7 +254,7 @@ pub(crate) struct Pulse {
 
 /// What replicas say to each other of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Transfer {
+pub struct Transfer {
     pub group: GroupId,
     pub from: ReplicaId,
     pub to: ReplicaId,
@@ -263,7 +264,7 @@ pub(crate) struct Transfer {
 
 /// Which snapshot of its group the sender of an offer has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Snapshot {
+pub struct Snapshot {
     /// It has everything up to here.
     pub point: LogPoint,
     /// What tells all other files.
@@ -278,7 +279,7 @@ impl Snapshot {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     /// It is there to be asked for. It is urgent if the receiver votes, and the group cannot commit.
     Offer { is_urgent: bool },
     /// Asks for a piece.
@@ -293,7 +294,7 @@ pub(crate) enum Part {
 
 /// A piece of a file, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Piece {
+pub struct Piece {
     /// The place of the file in the list of all.
     pub file: u32,
     pub offset: u64,
@@ -302,7 +303,7 @@ pub(crate) struct Piece {
 
 /// A node asks for `count` timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ask {
+pub struct Ask {
     pub node: NodeId,
     /// The core that takes the answer.
     pub core: CoreId,
@@ -313,28 +314,13 @@ pub(crate) struct Ask {
 
 /// `count` timestamps from `base` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub struct Grant {
     pub core: CoreId,
     pub number: u64,
     pub base: Timestamp,
     pub count: u64,
     /// The oracle's time, in milliseconds since 1970.
     pub time_ms: u64,
-}
-
-/// Changes a byte of each piece of a snapshot, behind a right checksum: what a broken node would send.
-#[cfg(test)]
-pub(crate) fn forge(frame: Vec<u8>) -> Vec<u8> {
-    let frame = Bytes::from(frame);
-    match frame::decode(&frame) {
-        Ok(Said::Snapshot(Transfer { part: Part::Bytes(piece, bytes), group, from, to, snapshot })) => {
-            let mut bytes = bytes.to_vec();
-            bytes[100] ^= 1;
-            let part = Part::Bytes(piece, bytes.into());
-            frame::encode(&Said::Snapshot(Transfer { group, from, to, snapshot, part }))
-        }
-        _ => frame.into(),
-    }
 }
 
 impl Said {

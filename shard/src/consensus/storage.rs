@@ -1,4 +1,4 @@
-//! The entries of a group that Raft may still ask for: the `Storage` that [`crate::node`] gives to `raft`.
+//! The entries of a group that Raft may still ask for: the `Storage` that [`super::node`] gives to `raft`.
 //!
 //! An entry is pinned in memory from the moment it is appended until it is persisted and applied: Raft can fetch what it is about to
 //! apply only synchronously. After that it may be evicted: its term stays here, and for a replica that lacks it the log has the rest.

@@ -3,13 +3,12 @@
 //! Repairs pass over manifests that they cannot read, as damaged. A manifest that only lacks its key
 //! must stop them first.
 
+use pinion_io::disk::Disk;
 use pinion_lsm::copy::{boundary, hold_keys};
 use pinion_lsm::survey::tree_named;
 use pinion_lsm::{OpenError, TreeId};
-use pinion_wal::disk::Disk;
-
-use crate::GroupId;
-use crate::catalog::Checkpoint;
+use pinion_state::catalog::Checkpoint;
+use pinion_wal::GroupId;
 
 /// The group whose key is missing, and the error that names the key.
 pub(crate) type MissingKey = (GroupId, OpenError);

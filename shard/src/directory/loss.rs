@@ -7,21 +7,22 @@
 //! lost as it was, or accepted. It can be tried again.
 //!
 //! A group that would forget a split or a merge is refused, and so is a catalog that would. Two groups could own a slot
-//! afterwards. A [forced recovery](crate::recovery) repairs such a directory.
+//! afterwards. A [forced recovery](super::recovery) repairs such a directory.
 //!
 //! No loss is accepted in a cluster: a replica that has forgotten a vote or an entry could elect a leader that lacks acknowledged writes. Its node is
 //! replaced by one with another id, which learns everything before it votes.
 
 use std::fmt;
 
+use pinion_io::disk::{Cause, Disk, DiskError};
 use pinion_lsm::{Boundary, Engine, TreeId};
-use pinion_wal::disk::{Cause, Disk, DiskError};
-use pinion_wal::{Damage, HardState, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Term, Wal};
+use pinion_state::{BoxFuture, CATALOG_GROUP, CLOCK_GROUP, Layout, NodeId, State};
+use pinion_wal::{
+    Damage, GroupId, HardState, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Term, Wal,
+};
 
-use crate::apply::State;
+use super::recovery::fits_ranges;
 use crate::directory::rehome::log_ids;
-use crate::recovery::fits_ranges;
-use crate::{BoxFuture, CATALOG_GROUP, CLOCK_GROUP, GroupId, Layout, NodeId};
 
 /// What was given up.
 #[derive(Clone, Debug, PartialEq, Eq)]

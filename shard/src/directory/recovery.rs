@@ -31,8 +31,7 @@
 //! it. A new node could then replay the old configurations from the start of the log, and no valid
 //! membership change leads to them.
 
-#[cfg(feature = "harness")]
-mod digests;
+pub mod digests;
 mod forecast;
 mod owners;
 mod replica;
@@ -43,25 +42,24 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-#[cfg(feature = "harness")]
 pub use digests::digests;
 pub(crate) use forecast::fits_ranges;
 use forecast::{Course, Forecast};
 use owners::Assignment;
+use pinion_io::Ticks;
+use pinion_io::disk::{Disk, DiskError, Driver, run_until};
+use pinion_io::task::{Spawner, Tasks};
 use pinion_lsm::{Cache, CheckpointError, Engine};
-pub use pinion_state::layout::MARKER;
-use pinion_wal::disk::{Disk, DiskError, Driver, run_until};
-use pinion_wal::task::{Spawner, Tasks};
-use pinion_wal::{LogId, Recovered, Ticks, Wal};
+use pinion_wal::{LogId, Recovered, Wal};
 use replica::Replica;
 pub use restore::Restore;
 pub use rewrite::recover;
 
-use crate::apply::{Halt, State, StateError};
-use crate::catalog::{Catalog, Checkpoint};
-use crate::layout::{self, Layout, LayoutError};
-use crate::membership::members::{Level, Members};
-use crate::{CoreId, GroupId, LogIndex, NodeId};
+use pinion_state::catalog::{Catalog, Checkpoint};
+use pinion_state::layout::{self, LayoutError};
+use pinion_state::members::{Level, Members};
+use pinion_state::{CoreId, Halt, Layout, NodeId, State, StateError};
+use pinion_wal::{GroupId, LogIndex};
 
 /// How a directory is read and rewritten.
 #[derive(Clone, Debug)]
@@ -73,7 +71,7 @@ pub struct Options {
     /// Data groups that become empty although the node has some of their data.
     pub emptied: Vec<GroupId>,
     /// The keys of an encrypted directory.
-    pub keys: pinion_wal::crypto::Keys,
+    pub keys: pinion_io::crypto::Keys,
 }
 
 /// What a node holds of a group.
@@ -217,7 +215,7 @@ pub enum RecoveryError {
 /// Examines a directory and reads all its tables. Returns `None` if it already is a single-node
 /// cluster, no group is to be emptied, and no damage could hide other members.
 ///
-/// Opening logs and trees writes to them. Pass a [`Rehearsal`](pinion_wal::disk::rehearsal::Rehearsal)
+/// Opening logs and trees writes to them. Pass a [`Rehearsal`](pinion_io::disk::rehearsal::Rehearsal)
 /// to leave the directory as it is.
 ///
 /// # Errors

@@ -8,13 +8,14 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::disk::{Cause, Disk, DiskError};
-use pinion_wal::{Damage, EntryRef, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
+use pinion_io::collect::CollectTree as _;
+use pinion_io::disk::{Cause, Disk, DiskError};
+use pinion_io::planted;
+use pinion_state::layout::{self, LayoutError};
+use pinion_state::{BoxFuture, CoreId, Layout};
+use pinion_wal::{Damage, EntryRef, GroupId, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 
-use crate::layout::{self, Layout, LayoutError};
 use crate::register::starts;
-use crate::{BoxFuture, CoreId, GroupId, planted};
 
 /// A directory whose files are being removed begins so.
 const DROPPED: &str = "dropped-log-";

@@ -1,14 +1,12 @@
 //! Applies the entries of a recovered log that a group's tables do not hold yet.
 
+use pinion_io::disk::{Disk, DiskError};
 use pinion_lsm::{CheckpointError, Engine, FlushState, Poison};
-use pinion_wal::disk::{Disk, DiskError};
-use pinion_wal::{HomeEpoch, RecoveredGroup};
+use pinion_state::apply::{Awaited, ingest};
+use pinion_state::limits::APPLY_COMMANDS_MAX;
+use pinion_state::{Apply, Committed, Configuration, Halt, HaltCause, ReplyTo};
+use pinion_wal::{HomeEpoch, LogIndex, RecoveredGroup, Term};
 use raft::eraftpb::EntryType;
-
-use crate::apply::{Apply, Awaited, Committed, Halt, HaltCause, ingest};
-use crate::limits::APPLY_COMMANDS_MAX;
-use crate::membership::configuration::Configuration;
-use crate::{LogIndex, ReplyTo, Term};
 
 /// A group of which nothing was ever logged.
 pub(crate) const fn fresh() -> RecoveredGroup {
@@ -85,7 +83,7 @@ pub(crate) async fn replay(
     memtables: Memtables<'_>,
 ) -> Result<(), Stuck> {
     let mut behind = entries.peekable();
-    let mut nobody = |_: ReplyTo, _: crate::Reply<'_>| {};
+    let mut nobody = |_: ReplyTo, _: pinion_state::Reply<'_>| {};
     loop {
         if let Some(poison) = memtables.engine.poisoned() {
             return Err(Stuck::Poisoned(poison));

@@ -1,9 +1,8 @@
 //! The directories that hold snapshots while they are copied between nodes.
 
+use pinion_io::disk::Disk;
 use pinion_lsm::{LEFTOVER_PREFIXES, remove_all};
-use pinion_wal::disk::Disk;
-
-use crate::GroupId;
+use pinion_wal::GroupId;
 
 /// Directories of snapshots that are there for others, and of those that come.
 pub(crate) const GIVEN: &str = "snapshot-";

@@ -3,14 +3,13 @@
 //! Such a group is *vacant*: it has a log record, and no tree. The record tells it from a group whose tree
 //! was lost. Either it is still the first record, or it has the vote [`VACATED`].
 
+use pinion_io::disk::{Cause, Disk};
 use pinion_lsm::{Boundary, Engine, OpenError, TreeId};
-use pinion_wal::RecoveredGroup;
-use pinion_wal::disk::{Cause, Disk};
+use pinion_state::{Configuration, FIRST_DATA_GROUP, Layout, State};
+use pinion_wal::{GroupId, LogIndex, RecoveredGroup, Term};
 
 use super::snapshots::remove_leftovers;
-use crate::apply::State;
 use crate::consensus::storage::LogPoint;
-use crate::{Configuration, FIRST_DATA_GROUP, GroupId, Layout, LogIndex, Term};
 
 /// The vote that a node logs before it deletes an empty tree. No replica has this id, so Raft gives no
 /// further vote in that term.

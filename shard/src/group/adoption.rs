@@ -5,11 +5,12 @@
 //! from the moment it logs `Adopt` until its tables hold that entry. The report is part of the message
 //! that acknowledges the entry, so a leader never sees the acknowledgement alone.
 
+use pinion_io::planted;
+use pinion_state::apply::Step;
+use pinion_wal::LogIndex;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::{Event, Group, Rows};
-use crate::apply::Step;
-use crate::{LogIndex, planted};
 
 fn is_adoption(data: &[u8]) -> bool {
     matches!(Step::of_entry(data), Some(Step::Adopt { .. }))

@@ -1,10 +1,11 @@
 //! Lets requests wait while a leader is busy with committed entries, its own or those of its predecessor.
 
-use pinion_wal::{LogIndex, Mono};
+use pinion_io::{Mono, planted};
+use pinion_state::Replies;
+use pinion_state::limits::WAIT_MS_MAX;
+use pinion_wal::LogIndex;
 
 use super::{Group, Moment};
-use crate::limits::WAIT_MS_MAX;
-use crate::{Replies, planted};
 
 /// A leader has a backlog if a committed entry is unapplied after this many milliseconds. It is below half of
 /// [`WAIT_MS_MAX`], so the leader notices before a request behind that entry is overdue.

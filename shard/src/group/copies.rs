@@ -1,7 +1,7 @@
-//! How far the replicas of a group are: what its leader answers to [`Read::Copies`](crate::Read::Copies).
+//! How far the replicas of a group are: what its leader answers to [`Read::Copies`](pinion_state::Read::Copies).
 
-use crate::LogIndex;
-use crate::limits::MEMBERS_MAX;
+use pinion_state::limits::MEMBERS_MAX;
+use pinion_wal::LogIndex;
 
 /// See the module page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

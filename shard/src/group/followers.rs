@@ -2,12 +2,14 @@
 
 use std::ops::Range;
 
-use pinion_wal::{LogIndex, Mono};
+use pinion_io::{Mono, planted};
+use pinion_state::limits::{LEASE_MS, MEMBERS_MAX};
+use pinion_state::{Milestone, ReplicaId, Replies, Reply, ReplyTo};
+use pinion_wal::LogIndex;
 
 use super::{Group, headers_of};
+use crate::Copies;
 use crate::consensus::peer::{Condition, Handicap};
-use crate::limits::{LEASE_MS, MEMBERS_MAX};
-use crate::{Copies, Milestone, ReplicaId, Replies, Reply, ReplyTo, planted};
 
 impl Group {
     /// How many voters shall lead the group rather than this replica.
@@ -115,7 +117,7 @@ impl Group {
         self.conditions.iter().any(|(_, (condition, _))| condition.lacks_rows)
     }
 
-    /// Answers [`Read::Copies`](crate::Read::Copies), as a leader that may read.
+    /// Answers [`Read::Copies`](pinion_state::Read::Copies), as a leader that may read.
     #[cold]
     pub(super) fn tell_copies(&self, to: ReplyTo, out: &mut dyn Replies) {
         let is_sound = |replica| replica == self.node.replica() || self.has_rows(replica);

@@ -1,8 +1,10 @@
 //! What a replica tells its node about the leader of its group.
 
+use pinion_state::limits::MEMBERS_MAX;
+use pinion_state::{NodeId, ReplicaId};
+use pinion_wal::Term;
+
 use super::Group;
-use crate::limits::MEMBERS_MAX;
-use crate::{NodeId, ReplicaId, Term};
 
 /// The leader and the voters of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,7 +25,11 @@ pub struct Led {
 
 impl Led {
     #[inline]
-    pub(crate) fn new(by: Option<ReplicaId>, term: Term, configuration: &crate::Configuration) -> Self {
+    pub(crate) fn new(
+        by: Option<ReplicaId>,
+        term: Term,
+        configuration: &pinion_state::Configuration,
+    ) -> Self {
         let (mut voters, mut learners) = ([0; MEMBERS_MAX], [0; MEMBERS_MAX]);
         voters.iter_mut().zip(&configuration.voters).for_each(|(node, voter)| *node = voter.node().0);
         if let Some(goal) = &configuration.placement {
@@ -49,7 +55,7 @@ impl Group {
     }
 
     /// Remembers another leader for [`Group::reported_leader`].
-    pub(crate) fn note_leader(&mut self, now: pinion_wal::Mono) {
+    pub(crate) fn note_leader(&mut self, now: pinion_io::Mono) {
         if let Some(leader) = self.node.leader().filter(|_| !self.node.is_leader()) {
             self.last_leader = Some((leader.node(), now));
         }
@@ -57,7 +63,7 @@ impl Group {
 
     /// The leader in status reports. A replica in repair that has none makes its node unready. So it names the last
     /// one until the next heartbeat or election is overdue.
-    pub(crate) fn reported_leader(&self, now: pinion_wal::Mono) -> Option<NodeId> {
+    pub(crate) fn reported_leader(&self, now: pinion_io::Mono) -> Option<NodeId> {
         const REMEMBERED_MS: u64 = 3_000;
         let last =
             self.last_leader.filter(|(_, at)| self.needs_repair() && now < at.plus_millis(REMEMBERED_MS));
@@ -65,7 +71,7 @@ impl Group {
     }
 
     /// The newest configuration that this member has heard of.
-    pub(crate) fn known_configuration(&self) -> &crate::Configuration {
+    pub fn known_configuration(&self) -> &pinion_state::Configuration {
         self.outside.as_ref().map_or(&self.configuration, |notice| &notice.configuration)
     }
 }

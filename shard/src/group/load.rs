@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::GroupId;
+use pinion_wal::GroupId;
 
 /// What was asked since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,19 +4,19 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use pinion_lsm::ReadError;
-use pinion_wal::task::{Class, Spawner};
-
-use crate::apply::Apply;
-use crate::consensus::storage::LogPoint;
-use crate::operation::transaction::NextChunk;
-use crate::{
-    OwnedReply, PendingRead, Prepared, ReadFailure, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted,
+use pinion_io::planted;
+use pinion_io::task::{Class, Spawner};
+use pinion_lsm::{ReadError, Timestamp};
+use pinion_state::operation::transaction::NextChunk;
+use pinion_state::{
+    Apply, OwnedReply, PendingRead, Prepared, ReadFailure, Replies, Reply, ReplyError, ReplyTo,
 };
+
+use crate::consensus::storage::LogPoint;
 
 /// Answers of reads that awaited the disk, to be given out in the next turn.
 #[derive(Clone, Default)]
-pub(crate) struct Late(Rc<Finished>);
+pub struct Late(Rc<Finished>);
 
 #[derive(Default)]
 struct Finished {
@@ -56,7 +56,7 @@ struct Unanswered {
 }
 
 /// See the module page.
-pub(crate) struct Machine {
+pub struct Machine {
     pub apply: Apply,
     spawner: Spawner,
     late: Late,

@@ -1,11 +1,13 @@
 //! The members without a replica that a leader still has to send notices to.
 
+use pinion_state::{Configuration, NodeId, ReplicaId};
+use pinion_wal::{LogIndex, Term};
+
 use super::Group;
-use crate::{Configuration, LogIndex, NodeId, ReplicaId, Term};
 
 /// Those that have not acknowledged a notice of the current term and configuration.
 #[derive(Debug, Default)]
-pub(crate) struct Outsiders {
+pub struct Outsiders {
     /// The term and the index of the configuration that `uninformed` refers to.
     news: (Term, LogIndex),
     /// Ascending.

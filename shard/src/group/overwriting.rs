@@ -9,9 +9,11 @@
 //! | a backup, whose pin arrives after its cut | the lock of the cut keeps all versions so far |
 //! | the same after a leader change or a restart | a leader keeps the versions from before its term |
 
+use pinion_io::planted;
+use pinion_state::limits::APPLY_COMMANDS_MAX;
+use pinion_state::{Halt, Replies};
+
 use super::Group;
-use crate::limits::APPLY_COMMANDS_MAX;
-use crate::{Halt, Replies, planted};
 
 impl Group {
     /// Executes some committed commands. Returns whether more can be executed at once.

@@ -1,13 +1,15 @@
 //! Stamps the pending batches of a leader, and proposes them as entries.
 
 use bytes::Bytes;
-use pinion_wal::{LogIndex, Mono};
+use pinion_io::{Mono, planted};
+use pinion_lsm::Timestamp;
+use pinion_state::{RangeId, Replies, ReplyError, Stamp};
+use pinion_wal::LogIndex;
 
 use super::waiting::{BatchNumber, Place, Point};
 use super::{Group, Moment, Pending, Proposed, refuse};
 use crate::clock::{Issued, NoTime};
 use crate::consensus::node::NotLeader;
-use crate::{RangeId, Replies, ReplyError, Stamp, Timestamp, planted};
 
 impl Group {
     /// Stamps and proposes what waits, as few entries as the limit allows. Refuses what has waited too long.

@@ -14,13 +14,15 @@
 
 use std::ops::Range;
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
+use pinion_lsm::Timestamp;
+use pinion_state::limits::REPLICA_WAIT_MS;
+use pinion_state::{Prepared, Read, ReplicaId, Replies, Reply, ReplyError, ReplyTo};
 
 use super::Group;
 use super::gate::KeySet;
 use crate::consensus::peer::{Question, Vouch};
-use crate::limits::{REPLICA_WAIT_MS, VOUCH_REFRESH_MS};
-use crate::{Prepared, Read, ReplicaId, Replies, Reply, ReplyError, ReplyTo, Timestamp, planted};
+use crate::limits::VOUCH_REFRESH_MS;
 
 /// Waiting reads that are prefetched together.
 const WINDOW: usize = 16;
@@ -73,7 +75,7 @@ struct WaitingRead {
 
 /// The vouch of a replica, and the reads that wait for the next one.
 #[derive(Default)]
-pub(crate) struct ReplicaReads {
+pub struct ReplicaReads {
     current: Option<Vouched>,
     asked: Option<Asked>,
     waiting: Vec<WaitingRead>,

@@ -23,10 +23,10 @@
 //! | `Missing` | yes | no | no | yes |
 //! | `Vacated` | yes | no | no | when the group returns |
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::{FIRST_DATA_GROUP, ReplyError};
 
 use super::Group;
-use crate::{FIRST_DATA_GROUP, ReplyError};
 
 /// Whether a replica has stopped, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ enum Phase {
 
 /// The condition of a replica's key-value data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rows {
+pub enum Rows {
     /// Its tables and its log are enough to rebuild the state at the end of the log.
     Complete,
     /// Its log may have an [`Adopt`](super::adoption) that its tables do not hold.
@@ -66,7 +66,7 @@ pub(crate) enum Rows {
 
 /// What changes the state of a replica.
 #[derive(Clone, Debug)]
-pub(crate) enum Event {
+pub enum Event {
     AdoptionLogged,
     AdoptionsFlushed,
     DamageFound,
@@ -79,7 +79,7 @@ pub(crate) enum Event {
 
 /// What a replica can do at this moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ReplicaState {
+pub struct ReplicaState {
     phase: Phase,
     rows: Rows,
 }

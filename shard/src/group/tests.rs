@@ -1,22 +1,21 @@
 use std::rc::Rc;
 
+use pinion_io::Ticks;
+use pinion_io::disk::{Disk, block_on};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine, TreeId};
-use pinion_wal::Ticks;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::disk::{Disk, block_on};
-use pinion_wal::task::Tasks;
+use pinion_state::{
+    Apply, BatchBuilder, Command, Committed, Configuration, Control, Expire, Key, Kind, Lanes, Origin,
+    OwnedReply, Read, SetWhen, Stamp,
+};
+use pinion_testkit::disk::{Faults, SimDisk};
 use raft::eraftpb::{ConfState, HardState, Message, MessageType};
 
 use super::waiting::Point;
 use super::*;
-use crate::apply::{Apply, Lanes};
 use crate::clock::{Anchor, Grant, Rate};
 use crate::consensus::node::Start;
 use crate::consensus::storage::LogPoint;
-use crate::{
-    BatchBuilder, Command, Committed, Configuration, Control, Expire, Key, Kind, Origin, OwnedReply, Read,
-    SetWhen, Stamp,
-};
 
 pub(crate) struct Still;
 
@@ -124,7 +123,7 @@ fn no_read_looks_below_the_safe_point() {
     builder.push(&Command::IncrBy { key: Key::new(b"k"), delta: 1 });
     group.enqueue(builder.finish(Kind::Commands, Origin::default()), Mono(0));
     let (read, to) =
-        (Read::Get { key: Key::new(b"k") }, ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 });
+        (Read::Get { key: Key::new(b"k") }, ReplyTo { core: pinion_state::CoreId(0), slot: 0, index: 0 });
     for (number, placed) in [(0, Some(group.last_place)), (1, None)] {
         group.waiting.push(
             &read,
@@ -152,7 +151,7 @@ fn a_read_that_a_halt_overtakes_is_refused() {
     write_a_key(&mut machine);
     let at = machine.apply.published();
     assert_eq!(at, Timestamp(200));
-    let to = ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 };
+    let to = ReplyTo { core: pinion_state::CoreId(0), slot: 0, index: 0 };
     let mut count = |halts: bool| {
         let prepared = machine.apply.prepare(Read::DbSize { cursor: 0, count: 10 });
         machine.read(&prepared, at, 0, to, &mut nobody);
@@ -235,7 +234,7 @@ fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
         let (word, fetched, mut replies) = (Word::new(), Fetched::default(), Vec::new());
         let moment = Moment { is_alone: false, ..moment(Mono(1), &word, &fetched) };
         let mut out = |_, reply: Reply<'_>| replies.push(OwnedReply::from(reply));
-        let to = ReplyTo { core: crate::CoreId(0), slot: 0, index: 0 };
+        let to = ReplyTo { core: pinion_state::CoreId(0), slot: 0, index: 0 };
         let read = group.machine.apply.prepare(Read::Get { key });
         group.read_now(&read, to, After::Nothing, &moment, time_ms, &mut out);
         fetched.set_here(true);
@@ -275,7 +274,7 @@ fn a_damaged_leader_keeps_a_voter_that_could_repair_it() {
     let mut group = Group::new(GroupId(16), leader(), joint, machine);
     group.state.handle(Event::DamageFound);
     for (lacks_rows, silent_ms, may_leave) in
-        [(false, 0, false), (true, 0, true), (false, crate::limits::LEASE_MS, true)]
+        [(false, 0, false), (true, 0, true), (false, pinion_state::limits::LEASE_MS, true)]
     {
         let answer = (Condition { lacks_rows, ..Condition::default() }, LogIndex(0));
         group.hear(other, answer, LogIndex(0), Mono(0), &mut nobody);

@@ -10,13 +10,13 @@
 //!
 //! A read that names no keys never waits. It may omit a key that such a write then keeps alive.
 
+use pinion_state::transaction::RECORD_KEYSPACE;
+use pinion_state::{Prepared, batches};
 use pinion_wal::LogIndex;
 use rustc_hash::FxHashMap;
 
 use super::Group;
 use super::gate::KeySet;
-use crate::transaction::RECORD_KEYSPACE;
-use crate::{Prepared, batches};
 
 /// Reads judge expiry by a time that is at most this many milliseconds behind.
 const LAG_MS_MAX: u64 = 100;

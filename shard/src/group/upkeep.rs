@@ -1,9 +1,11 @@
 //! The entries that a leader proposes by itself.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_lsm::Timestamp;
+use pinion_state::{BatchBuf, BatchBuilder, Control, Kind, Origin, RangeId, Stamp};
+use pinion_wal::GroupId;
 
 use super::{Group, Moment};
-use crate::{BatchBuf, BatchBuilder, Control, GroupId, Kind, Origin, RangeId, Stamp, Timestamp};
 
 impl Group {
     /// A timestamp for a control of the leader itself.

@@ -1,9 +1,11 @@
 //! When a replica that was removed from its group may delete its rows.
 
+use pinion_io::planted;
+use pinion_wal::LogIndex;
+
 use super::Group;
 use crate::consensus::peer::Notice;
 use crate::consensus::storage::LogPoint;
-use crate::{LogIndex, planted};
 
 impl Group {
     /// Whether it has rows or entries of the group.

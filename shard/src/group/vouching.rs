@@ -4,17 +4,19 @@
 //! under its lease, and with the oracle's time. The answer, a *vouch*, names the state that a read of
 //! any unlocked key would have seen at that moment.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_lsm::Timestamp;
+use pinion_state::ReplicaId;
+use pinion_state::limits::REPLICA_WAIT_MS;
 
 use super::{Group, Moment};
 use crate::consensus::peer::{Question, Vouch};
 use crate::consensus::storage::LogPoint;
-use crate::limits::{REPLICA_WAIT_MS, VOUCH_KEYS_MAX};
-use crate::{ReplicaId, Timestamp};
+use crate::limits::VOUCH_KEYS_MAX;
 
 /// What the replicas have asked and told their leader.
 #[derive(Default)]
-pub(crate) struct Vouching {
+pub struct Vouching {
     /// The newest open question of each replica, and when it came.
     questions: Vec<(ReplicaId, u64, Mono)>,
     /// The reads that replicas have served since the last report to the scheduler.

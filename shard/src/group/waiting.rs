@@ -4,10 +4,11 @@
 
 use std::collections::VecDeque;
 
-use pinion_wal::{LogIndex, Mono};
+use pinion_io::Mono;
+use pinion_lsm::Timestamp;
+use pinion_state::{CoreId, Read, ReplyTo};
+use pinion_wal::LogIndex;
 use rustc_hash::FxHashMap;
-
-use crate::{CoreId, Read, ReplyTo, Timestamp};
 
 /// What a read of a connection must see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,7 +183,7 @@ impl WaitingReads {
     fn shares_key(&self, read: &Read<'_>, core: CoreId) -> bool {
         let mut shares = false;
         read.for_each_key(|key| shares |= self.last_of_key.get(&(core, key.hash())) >= Some(&self.taken));
-        shares && !crate::planted::is("waiting-read-overtaken")
+        shares && !pinion_io::planted::is("waiting-read-overtaken")
     }
 
     /// Whether an earlier read may still take a newer time. A later read must then take it too, or it
@@ -278,8 +279,9 @@ impl WaitingReads {
 
 #[cfg(test)]
 mod tests {
+    use pinion_state::{CoreId, Key};
+
     use super::*;
-    use crate::{CoreId, Key};
 
     fn to(index: u32) -> ReplyTo {
         ReplyTo { core: CoreId(0), slot: 0, index }

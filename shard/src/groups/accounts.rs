@@ -1,4 +1,4 @@
-//! Core 0 follows the shared [accounts](crate::catalog::accounts), renews the node's lease on them, and imports
+//! Core 0 follows the shared [accounts](pinion_state::catalog::accounts), renews the node's lease on them, and imports
 //! its files. As the leader of group 0, it grants the leases. `docs/internals/replication.md` explains the
 //! protocol.
 
@@ -8,19 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use grants::Grants;
-use pinion_wal::{LogIndex, Mono};
-
-use super::Groups;
-use crate::catalog::accounts::{
+use pinion_io::{Mono, planted};
+use pinion_state::catalog::accounts::{
     ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, DEFAULT_USER, EDIT_RETRY_MS, Edit, Files,
 };
-use crate::catalog::to_json;
+use pinion_state::encoding::to_json;
+use pinion_state::limits::CLOCK_DRIFT_PERCENT_MAX;
+use pinion_state::members::Level;
+use pinion_state::{CATALOG_GROUP, NodeId};
+use pinion_wal::LogIndex;
+
+use super::Groups;
 use crate::consensus::peer::{Outgoing, Said, Urgency};
-use crate::limits::CLOCK_DRIFT_PERCENT_MAX;
-use crate::members::Level;
 use crate::register::accounts::Import;
 use crate::register::board::{LeaseAnswer, LeaseRequest, Note};
-use crate::{CATALOG_GROUP, NodeId, planted};
 
 /// How long a node relies on a lease. Its clock may be slower than the leader's.
 const HELD_MS: u64 = ACCOUNT_LEASE_MS * (100 - CLOCK_DRIFT_PERCENT_MAX) / (100 + CLOCK_DRIFT_PERCENT_MAX);

@@ -4,14 +4,15 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use pinion_wal::{Mono, planted};
+use pinion_io::{Mono, planted};
+use pinion_state::catalog::Job;
+use pinion_state::catalog::settings::Kind;
+use pinion_state::{FIRST_DATA_GROUP, Replies};
+use pinion_wal::GroupId;
 
 use super::env::Env;
 use super::{Groups, Member};
-use crate::catalog::Job;
-use crate::catalog::settings::Kind;
 use crate::group::{Group, Led};
-use crate::{FIRST_DATA_GROUP, GroupId, Replies};
 
 /// Some of the groups of a core, by their places among its members.
 #[derive(Debug, Default)]

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use pinion_state::catalog::accounts::Edit;
+use pinion_state::catalog::{Catalog, Checkpoint, Delta, Refusal, Request};
+use pinion_state::encoding::to_json;
+use pinion_state::members::Level;
+use pinion_state::{CATALOG_GROUP, Control, CoreId};
+use pinion_wal::GroupId;
+
 use super::Groups;
-use crate::catalog::accounts::Edit;
-use crate::catalog::{Catalog, Checkpoint, Delta, Refusal, Request, to_json};
-use crate::members::Level;
 use crate::register::board::Note;
-use crate::{CATALOG_GROUP, Control, CoreId, GroupId};
 
 impl Groups {
     /// The newest catalog that this core has seen. `None` until group 0 is open.

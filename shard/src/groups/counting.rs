@@ -4,14 +4,16 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::task::{Class, Join};
+use pinion_io::collect::CollectTree as _;
+use pinion_io::task::{Class, Join};
+use pinion_state::apply::DatabaseMap;
+use pinion_state::census::{Census, Point, Snapshot};
+use pinion_state::limits::EXACT_COUNT_KEYS_MAX;
+use pinion_state::{KeyCount, KeyCounts};
+use pinion_wal::GroupId;
 
 use super::Groups;
-use crate::apply::DatabaseMap;
-use crate::census::{Census, Point, Snapshot};
-use crate::limits::{COUNT_ROWS_MAX, EXACT_COUNT_KEYS_MAX, SURVEY_ROWS};
-use crate::{GroupId, KeyCount, KeyCounts};
+use crate::limits::{COUNT_ROWS_MAX, SURVEY_ROWS};
 
 /// The fewest rows that each replica surveys at a time, however many replicas there are.
 const SURVEY_ROWS_MIN: usize = 64;

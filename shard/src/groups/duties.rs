@@ -1,13 +1,15 @@
 //! The entries that a leader logs by itself: the first entries of its group, and the safe point.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_lsm::Timestamp;
+use pinion_state::catalog::GroupRecord;
+use pinion_state::limits::{TICK_MS, WATCH_HOLD_MS};
+use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, Control, Key};
+use pinion_wal::GroupId;
 
 use super::env::Env;
 use super::{Groups, Member};
-use crate::catalog::GroupRecord;
 use crate::group::Group;
-use crate::limits::{TICK_MS, WATCH_HOLD_MS};
-use crate::{CATALOG_GROUP, CLOCK_GROUP, Control, GroupId, Key, Timestamp};
 
 /// The key of the catalog row that holds the layout.
 const LAYOUT_KEY: &[u8] = b"layout";

@@ -4,24 +4,24 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use pinion_io::Mono;
+use pinion_io::disk::Disk;
+use pinion_io::task::Spawner;
 use pinion_lsm::Engine;
-use pinion_wal::disk::Disk;
-use pinion_wal::task::Spawner;
-use pinion_wal::{Mono, Position, Wal};
+use pinion_state::catalog::Catalog;
+use pinion_state::encoding::to_json;
+use pinion_state::limits::REMARKS_MAX;
+use pinion_state::{Configuration, Control, CoreId, Layout, NodeId, Now, ReplicaId, ReplyError};
+use pinion_wal::{GroupId, Position, Wal};
 use raft::eraftpb::Message;
 
 use super::Options;
 use super::attention::Attention;
 use super::peers::Peers;
-use crate::catalog::{Catalog, to_json};
 use crate::clock::{Fetched, Word};
 use crate::consensus::peer::Said;
 use crate::group::{Group, Moment};
-use crate::layout::Layout;
-use crate::limits::REMARKS_MAX;
-use crate::membership::configuration::Configuration;
 use crate::register::board::{Board, Note, Posted};
-use crate::{Control, CoreId, GroupId, NodeId, Now, ReplicaId, ReplyError};
 
 /// How often a core looks at work whose end nothing announces, in milliseconds.
 pub(super) const POLL_MS: u64 = 1;

@@ -1,10 +1,8 @@
 //! Why the groups of a core cannot be opened, and why they stop.
 
-use pinion_wal::disk::{Cause, DiskError};
-use pinion_wal::{LogId, LogIndex, Poison, Term};
-
-use crate::GroupId;
-use crate::apply::StateError;
+use pinion_io::disk::{Cause, DiskError};
+use pinion_state::StateError;
+use pinion_wal::{GroupId, LogId, LogIndex, Poison, Term};
 
 /// Why the groups of a core cannot be opened. Nothing is served; what the disk holds is unchanged.
 #[derive(Debug, thiserror::Error)]

@@ -1,9 +1,11 @@
 //! Fetches timestamps from the oracle of another node, and answers such requests.
 
+use pinion_io::planted;
+use pinion_state::{CLOCK_GROUP, CoreId, NodeId};
+
 use super::Groups;
 use crate::clock::Issued;
 use crate::consensus::peer::{Ask, Grant, Said};
-use crate::{CLOCK_GROUP, CoreId, NodeId, planted};
 
 impl Groups {
     /// Tells the cores of this node which node has the oracle. Queues this core's demand for timestamps, and

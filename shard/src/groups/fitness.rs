@@ -1,13 +1,13 @@
 //! Judges whether a core can serve, and how well it could lead.
 
-use pinion_wal::Mono;
-use pinion_wal::disk::{Failures, OpId};
+use pinion_io::disk::{Failures, OpId};
+use pinion_io::{Mono, planted};
+use pinion_state::limits::{ELECTION_TICKS, TICK_MS};
+use pinion_state::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, Replies, ReplyError};
 
 use super::leadership::DiskFault;
 use super::{Groups, Member, Options};
 use crate::consensus::peer::Handicap;
-use crate::limits::{ELECTION_TICKS, TICK_MS};
-use crate::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId, Replies, ReplyError, planted};
 
 /// A core reports an outage after this long without a leader of the timestamp group, and later by as much as
 /// the election timeout was raised.

@@ -7,19 +7,22 @@
 mod removal;
 mod staging;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::apply::{Fence, Step};
+use pinion_state::catalog::{FIRST_EPOCH, HandOver, Job, Phase, Progress};
+use pinion_state::encoding::to_json;
+use pinion_state::limits::{FENCED_MS_MAX, UNFENCED_MS_MAX};
+use pinion_state::members::Level;
+use pinion_state::membership::Voters;
+use pinion_state::placement::Placement;
+use pinion_state::{Configuration, Control, ReplicaId, Replies, State};
 pub(super) use removal::CheckpointRemoval;
 use staging::Staging;
 
 use super::env::{Env, POLL_MS};
-use crate::apply::{Fence, State, Step};
-use crate::catalog::{FIRST_EPOCH, HandOver, Job, Phase, Progress, Voters, to_json};
 use crate::group::Group;
-use crate::limits::{FENCE_RETRY_MS_MAX, FENCED_MS_MAX, STEP_LOCK_MS, UNFENCED_MS_MAX};
-use crate::members::Level;
-use crate::placement::Placement;
+use crate::limits::{FENCE_RETRY_MS_MAX, STEP_LOCK_MS};
 use crate::register::board::Note;
-use crate::{Configuration, Control, ReplicaId, Replies};
 
 /// How often a leader repeats a report, and looks at replicas that move, in milliseconds.
 const REPEAT_MS: u64 = 50;
@@ -164,7 +167,7 @@ impl Jobs {
                 if job.abandon.is_none()
                     && !group.machine.apply.state().tenure.has_finished(id)
                     && group.lacks_quorum_of_disks(env.now.mono)
-                    && !crate::planted::is("hopeless-fence") =>
+                    && !pinion_io::planted::is("hopeless-fence") =>
             {
                 let why = "too few voters have the rows and a working disk; check the disks of its nodes";
                 Some(Progress::Stuck { job: id, why: why.to_owned() })

@@ -10,13 +10,13 @@
 
 use std::collections::VecDeque;
 
-use pinion_wal::task::{Class, Join};
+use pinion_io::task::{Class, Join};
+use pinion_state::ReplicaId;
+use pinion_state::limits::{ENTRY_BYTES_MAX, LOG_READS_MAX};
 use pinion_wal::{Entry, LogIndex, ReadError};
 
 use super::open::raft_entry;
 use super::{Groups, Member};
-use crate::ReplicaId;
-use crate::limits::{ENTRY_BYTES_MAX, LOG_READS_MAX};
 
 /// A replica on another node, and the place of its group among the members.
 type Laggard = (usize, ReplicaId);
@@ -71,7 +71,7 @@ impl Groups {
             let Member { group, snapshots, .. } = &mut self.members[at];
             // A replica that is fed from the log catches up only if the next entries stay in memory during a read.
             let is_read = self.laggards.reads.iter().any(|reading| reading.laggard.0 == at)
-                && !crate::planted::is("laggard-chases-evictions");
+                && !pinion_io::planted::is("laggard-chases-evictions");
             group.node.evict(share.saturating_add(if is_read { ENTRY_BYTES_MAX } else { 0 }));
             let surplus = LogIndex(group.node.evicted().0.saturating_sub(entries_max));
             if surplus > group.node.prev().index {
@@ -102,14 +102,14 @@ impl Groups {
         let is_kept = (is_offered || is_fed) && bytes < 2 * normal_bytes;
         // Copies of a group that fills the log would free nothing.
         let is_small =
-            group.node.kept_bytes() <= normal_bytes / 2 || crate::planted::is("full-segments-copied");
+            group.node.kept_bytes() <= normal_bytes / 2 || pinion_io::planted::is("full-segments-copied");
         if is_kept
             && is_small
             && (is_fed || snapshots.has_given_pieces())
             && bytes >= normal_bytes + normal_bytes / 2
             && wal.rewrite_cost_bytes(group.id) <= 2 * normal_bytes
             && wal.writable().is_ok()
-            && !crate::planted::is("catch-up-displaced")
+            && !pinion_io::planted::is("catch-up-displaced")
         {
             wal.rewrite(group.id);
         }

@@ -1,10 +1,12 @@
 //! Applies the decisions of [`Leadership`](super::Leadership), and those of operators, to the groups of a core.
 
+use pinion_state::limits::{ELECTIONS_PER_TICK_MAX, HAND_OVER_GROUPS};
+use pinion_state::placement::Refusal;
+use pinion_state::{Configuration, NodeId, Preference, Replies};
+use pinion_wal::GroupId;
+
 use super::{Groups, Member};
 use crate::group::Group;
-use crate::limits::{ELECTIONS_PER_TICK_MAX, HAND_OVER_GROUPS};
-use crate::membership::placement::Refusal;
-use crate::{Configuration, GroupId, NodeId, Preference, Replies};
 
 impl Groups {
     /// Changes whether this node [is drained](super::Options::is_drained), and whether it [spreads](super::Options::spreads_leaderships)

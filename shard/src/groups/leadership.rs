@@ -1,6 +1,6 @@
 //! Decides which voter should lead a group.
 //!
-//! The voters have an order of [succession](crate::Configuration::succession), and the first that does not
+//! The voters have an order of [succession](pinion_state::Configuration::succession), and the first that does not
 //! *decline* should lead. A core declines while its node is drained, removed or stopping, while its disk is
 //! slow, failing or full, and while its turns are late. Followers report that in their answers. The order spreads
 //! leaderships evenly. An operator, or an uneven load, can put another voter first.
@@ -15,16 +15,16 @@
 //! | a core stays unfit for a while after the last symptom | a slow disk, which is slow for a follower too, keeps it unfit |
 //! | the busiest core moves one group, with at most two thirds of the difference in load | the move back fails the same test |
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::limits::{
+    HAND_OVER_AFTER_MS, HAND_OVER_PAUSE_MS, LOAD_MOVED_MIN, LOAD_WINDOW_MS, SLOW_MS, TICK_MS, UNEVEN_WINDOWS,
+    UNFIT_MS,
+};
+use pinion_state::{FIRST_DATA_GROUP, ReplicaId, Replies};
 
 use super::env::Env;
 use crate::consensus::peer::{Condition, Handicap};
 use crate::group::Group;
-use crate::limits::{
-    HAND_OVER_AFTER_MS, HAND_OVER_PAUSE_MS, LOAD_MOVED_MIN, LOAD_WINDOW_MS, SLOW_MS, TICK_MS, UNEVEN_WINDOWS,
-    UNFIT_MS,
-};
-use crate::{FIRST_DATA_GROUP, ReplicaId, Replies};
 
 /// The nodes notice the failure or the return of a peer at different times. So a voter must reach more members
 /// than its leader for this many ticks.
@@ -149,7 +149,7 @@ impl Leadership {
     fn note_delay(&mut self, delay_ms: u64) -> bool {
         const FORGIVEN_MS: u64 = TICK_MS / 3;
         const LIMIT_MS: u64 = 2 * SLOW_MS - FORGIVEN_MS;
-        let shortest_ms = if crate::planted::is("short-stalls-ignored") { SLOW_MS } else { TICK_MS };
+        let shortest_ms = if pinion_io::planted::is("short-stalls-ignored") { SLOW_MS } else { TICK_MS };
         let stall_ms = if delay_ms < shortest_ms { 0 } else { delay_ms.min(SLOW_MS) };
         self.stalled_ms = LIMIT_MS.min(self.stalled_ms.saturating_sub(FORGIVEN_MS) + stall_ms);
         self.stalled_ms == LIMIT_MS
@@ -181,7 +181,7 @@ impl Leadership {
         let is_stuck = |voter| {
             self.handicap == Handicap::DISK
                 && !group.has_caught_up(voter)
-                && !crate::planted::is("lagging-heir-awaited")
+                && !pinion_io::planted::is("lagging-heir-awaited")
         };
         Self::voters_below(group, self.handicap)
             .filter(|&(_, voter)| group.has_heard(voter, env.now.mono) && group.has_rows(voter))
@@ -239,7 +239,7 @@ impl Leadership {
         let may_interrupt = |voter| {
             !group.has_spills()
                 || group.configuration.pinned() == Some(voter)
-                || crate::planted::is("balance-interrupts-steps")
+                || pinion_io::planted::is("balance-interrupts-steps")
         };
         Self::betters(group, env).find(|voter| is_due && may_succeed(voter) && may_interrupt(*voter))
     }

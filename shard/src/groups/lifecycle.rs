@@ -15,17 +15,18 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use pinion_wal::task::{Class, Join};
-use pinion_wal::{HardState, HomeEpoch, Mono, Position};
+use pinion_io::Mono;
+use pinion_io::task::{Class, Join};
+use pinion_state::catalog::{Catalog, Request};
+use pinion_state::layout::{self, Home};
+use pinion_state::{CoreId, Layout, Replies, ReplyError};
+use pinion_wal::{GroupId, HardState, HomeEpoch, LogIndex, Position, Term};
 
 use super::env::{Env, POLL_MS};
 use super::space::Shares;
 use super::vacancies::Remains;
 use super::{Groups, Member};
-use crate::catalog::{Catalog, Request};
 use crate::directory::vacant::delete_tree;
-use crate::layout::{Home, Layout};
-use crate::{CoreId, GroupId, LogIndex, Replies, ReplyError, Term, layout};
 
 /// The pause after an error, in milliseconds.
 const PAUSE_MS: u64 = 1_000;

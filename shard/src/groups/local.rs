@@ -2,13 +2,15 @@
 
 use std::rc::{Rc, Weak};
 
-use pinion_state::Row;
+use pinion_io::planted;
+use pinion_lsm::Timestamp;
+use pinion_state::operation::Operation;
+use pinion_state::operation::transaction::{Decoded, Fetch};
+use pinion_state::transaction::{AppendedRows, LentRows, TransactionId};
+use pinion_state::{Apply, BatchBuf, Key, Read, Replies, Row};
+use pinion_wal::GroupId;
 
 use super::Groups;
-use crate::operation::Operation;
-use crate::operation::transaction::{Decoded, Fetch};
-use crate::transaction::{AppendedRows, LentRows, TransactionId};
-use crate::{Apply, BatchBuf, GroupId, Key, Read, Replies, Timestamp, planted};
 
 #[doc(hidden)]
 impl Groups {
@@ -45,7 +47,7 @@ impl Groups {
         Some(())
     }
 
-    /// See [`LocalGroups::lend_rows`](crate::transaction::LocalGroups::lend_rows).
+    /// See [`LocalGroups::lend_rows`](pinion_state::transaction::LocalGroups::lend_rows).
     pub fn lend_rows(&mut self, group: GroupId, operation: Operation<'_>) -> Weak<LentRows> {
         let (Some(at), Some(Decoded::Fetch(Fetch { id, .. }))) =
             (self.position_of(group), operation.transaction_message())
@@ -57,27 +59,27 @@ impl Groups {
         self.members[at].group.lend_rows(id, self.env.now.mono)
     }
 
-    /// See [`LocalGroups::extend_lock`](crate::transaction::LocalGroups::extend_lock).
+    /// See [`LocalGroups::extend_lock`](pinion_state::transaction::LocalGroups::extend_lock).
     pub fn extend_lock(&mut self, group: GroupId, id: &TransactionId, position: u64) -> Option<u64> {
         let at = self.position_of(group).filter(|_| self.stopped.is_none())?;
         self.members[at].group.extend_lock(id, position, &self.env.moment(None), self.env.time_ms)
     }
 
-    /// See [`LocalGroups::note_appended`](crate::transaction::LocalGroups::note_appended).
+    /// See [`LocalGroups::note_appended`](pinion_state::transaction::LocalGroups::note_appended).
     pub fn note_appended(&mut self, group: GroupId, id: &TransactionId, rows: AppendedRows) {
         if let Some(at) = self.position_of(group) {
             self.members[at].group.note_appended(id, rows);
         }
     }
 
-    /// See [`LocalGroups::let_pass`](crate::transaction::LocalGroups::let_pass).
+    /// See [`LocalGroups::let_pass`](pinion_state::transaction::LocalGroups::let_pass).
     pub fn let_pass(&mut self, group: GroupId, id: &TransactionId) {
         if let Some(at) = self.position_of(group) {
             self.members[at].group.let_pass(id);
         }
     }
 
-    /// See [`LocalGroups::passed_rows`](crate::transaction::LocalGroups::passed_rows).
+    /// See [`LocalGroups::passed_rows`](pinion_state::transaction::LocalGroups::passed_rows).
     #[must_use]
     pub fn passed_rows(&self, group: GroupId, id: &TransactionId) -> Vec<Rc<AppendedRows>> {
         self.position_of(group).map_or_else(Vec::new, |at| self.members[at].group.passed_rows(id))

@@ -11,11 +11,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use pinion_io::planted;
+use pinion_state::members::{Level, Members};
+use pinion_state::{Configuration, FIRST_DATA_GROUP, ReplicaId};
+
 use super::Groups;
 use super::env::Env;
 use crate::group::Group;
-use crate::members::{Level, Members};
-use crate::{Configuration, FIRST_DATA_GROUP, ReplicaId, planted};
 
 impl Env {
     /// Whether a configuration must change because of this core's list.

@@ -1,23 +1,22 @@
 //! Nodes that come and go: the catalog group decides who is a member, and the leader of every group leads it there, step by step.
 //!
-//! A change of the list is a change of the catalog group's own [configuration](crate::Configuration). When that is committed the other
+//! A change of the list is a change of the catalog group's own [configuration](pinion_state::Configuration). When that is committed the other
 //! cores of the node read the new list, and all nodes do so as they apply it; from then on every leader proposes the
-//! [next step](crate::Configuration::next) of its group until the members vote, and nobody else.
+//! [next step](pinion_state::Configuration::next) of its group until the members vote, and nobody else.
 
 use std::sync::Arc;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::layout::FIRST_INCARNATION;
+use pinion_state::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, READERS_MAX, TICK_MS};
+use pinion_state::members::{Level, Members};
+use pinion_state::placement::{Order, Refusal};
+use pinion_state::{CATALOG_GROUP, Configuration, FIRST_DATA_GROUP, Halt, HaltCause, NodeId, ReplicaId};
+use pinion_wal::{GroupId, LogIndex, Term};
 use raft::eraftpb::HardState;
 
 use super::Groups;
-use crate::apply::{Halt, HaltCause};
 use crate::group::Group;
-use crate::layout::FIRST_INCARNATION;
-use crate::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, READERS_MAX, TICK_MS};
-use crate::membership::configuration::Configuration;
-use crate::membership::members::{Level, Members};
-use crate::membership::placement::{Order, Refusal};
-use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Term};
 
 /// Why a change of the list of members was not begun.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -227,7 +226,6 @@ impl Groups {
     }
 
     /// Moves some voter of a group that leads here to some member without a replica, for simulations. Answers whether that has begun.
-    #[cfg(feature = "harness")]
     pub fn move_any(&mut self, id: GroupId, number: usize) -> bool {
         let Some(now) = self.member(id).map(|member| &member.group.configuration) else { return false };
         let free: Vec<_> = self.env.audience(now).iter().filter(|member| !now.has(**member)).collect();
@@ -300,7 +298,10 @@ impl Groups {
         // would stop the cluster during the whole copy.
         let is_copied =
             || self.env.peers.register.cores_copied(wanted.version) == usize::from(self.env.layout.cores);
-        if changes_voters && node.is_only_voter() && !is_copied() && !crate::planted::is("joiner-votes-early")
+        if changes_voters
+            && node.is_only_voter()
+            && !is_copied()
+            && !pinion_io::planted::is("joiner-votes-early")
         {
             return;
         }
@@ -311,7 +312,7 @@ impl Groups {
         }
         // This leader loses its vote. A voter with a faulty disk may be unable to campaign, and each failed
         // transfer pauses the group.
-        let can_lead = |voter| !group.has_faulty_disk(voter) || crate::planted::is("full-disk-made-heir");
+        let can_lead = |voter| !group.has_faulty_disk(voter) || pinion_io::planted::is("full-disk-made-heir");
         let heir = next.voters.iter().copied().find(|voter| group.has_caught_up(*voter) && can_lead(*voter));
         if let Some(heir) = heir {
             self.env.hand_over_to(&mut self.members[at].group, heir);

@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 
+use pinion_io::disk::{Cause, Disk};
+use pinion_io::task::{Spawner, together};
 use pinion_lsm::{Boundary, Engine, KeyRange, Tree, TreeId};
-use pinion_wal::disk::{Cause, Disk};
-use pinion_wal::task::{Spawner, together};
-use pinion_wal::{LogId, Recovered, RecoveredGroup, Wal};
+use pinion_state::catalog::Checkpoint;
+use pinion_state::{Apply, CATALOG_GROUP, CLOCK_GROUP, Configuration, CoreId, Lanes, Layout, Now, State};
+use pinion_wal::{GroupId, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
 use super::attention::Attention;
@@ -28,22 +30,17 @@ use super::snapshots::Snapshots;
 use super::space::Shares;
 use super::vacancies::{Remains, Vacancies};
 use super::{Groups, Member, OpenError, Options};
-use crate::apply::{Apply, Lanes, State};
-use crate::catalog::Checkpoint;
 use crate::clock::{Fetched, Grant, Oracle, Word};
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
-use crate::directory::keys;
 use crate::directory::replay::{Memtables, Stuck, fresh, replay};
 use crate::directory::snapshots::remove_leftovers;
 use crate::directory::vacant::{hollow_boundary, is_vacated, needs_no_tree};
+use crate::directory::{keys, loss};
 use crate::group::adoption::last_adoption;
 use crate::group::{Group, Late, Led, Machine, ReplicaState, Rows, Standing};
-use crate::layout::Layout;
-use crate::membership::configuration::Configuration;
 use crate::register::Register;
 use crate::register::starts::blocks_found;
-use crate::{CATALOG_GROUP, CLOCK_GROUP, CoreId, GroupId, LogIndex, Now, loss};
 
 /// So many trees are opened at a time: each waits for the disk again and again, and it serves them together.
 const TREES_AT_A_TIME: usize = 32;
@@ -182,7 +179,7 @@ impl Groups {
         {
             peers.get_company(now.mono);
         }
-        if !crate::planted::is("leftovers-kept") {
+        if !pinion_io::planted::is("leftovers-kept") {
             remove_leftovers(&disk, &layout.groups_on(core)).await;
         }
         let sampling = super::traffic::Sampling::open(&disk, core, layout.cores, &options).await;
@@ -208,7 +205,7 @@ impl Groups {
             peers,
             view: View::default(),
             word,
-            election_ticks: crate::limits::ELECTION_TICKS,
+            election_ticks: pinion_state::limits::ELECTION_TICKS,
             fetched: Fetched::new(seed.rotate_left(32) ^ u64::from(core.0)),
             now,
             time_ms: 0,
@@ -228,7 +225,7 @@ impl Groups {
             checkpoints: CheckpointRemoval::default(),
             laggards: Laggards::default(),
             oracle,
-            next_space_compaction: pinion_wal::Mono(0),
+            next_space_compaction: pinion_io::Mono(0),
             keeper: super::accounts::Keeper::default(),
             questions: super::replica_reads::Questions::new(seed),
             lifecycle: Lifecycle::default(),

@@ -1,13 +1,13 @@
 //! What can be set about the groups of a core.
 
-use crate::limits::{ENTRY_BYTES_MAX, WAIT_MS_MAX};
+use pinion_state::limits::{ENTRY_BYTES_MAX, WAIT_MS_MAX};
 
 /// Options of the groups of a core. The default suits a server.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The log.
     pub wal: pinion_wal::Options,
-    /// The degree of parallelism of each group's apply pipeline: see [`Lanes`](crate::Lanes).
+    /// The degree of parallelism of each group's apply pipeline: see [`Lanes`](pinion_state::Lanes).
     pub lanes: u32,
     /// Batches of a turn are proposed as one entry up to this many bytes.
     pub entry_bytes_max: usize,
@@ -63,7 +63,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             wal: pinion_wal::Options::default(),
-            lanes: crate::limits::APPLY_PARALLELISM,
+            lanes: pinion_state::limits::APPLY_PARALLELISM,
             entry_bytes_max: ENTRY_BYTES_MAX,
             append_bytes_max: ENTRY_BYTES_MAX,
             proposal_bytes_max: 128 << 20,
@@ -84,7 +84,7 @@ impl Default for Options {
             reclaim_ms: 10_000,
             reclaim_bytes_min: 256 << 10,
             census_bytes_max: 4 << 20,
-            linger_ms: crate::limits::LINGER_MS,
+            linger_ms: pinion_state::limits::LINGER_MS,
         }
     }
 }

@@ -3,19 +3,23 @@
 //! A leader sends them a [`Notice`] with each heartbeat. A member that misses these asks all members. It agrees to
 //! the sleep of the group as a follower does, so it never sleeps on an outdated notice.
 //!
-//! In a [large](crate::members::Members::is_large) cluster, a leader that holds its lease sends *lasting* notices. A
+//! In a [large](pinion_state::members::Members::is_large) cluster, a leader that holds its lease sends *lasting* notices. A
 //! member without rows acknowledges one. It gets the next when the term or the configuration changes, or when it
 //! has reconnected. The lease ensures that a deposed leader leaves no lasting notice behind.
 //!
 //! A removed replica deletes its rows once all new voters have theirs and a log that is as long. It is then never
 //! needed as a leader, and becomes a [vacancy](super::vacancies).
 
+use pinion_io::planted;
+use pinion_state::limits::{ELECTION_TICKS, SEEK_TICKS};
+use pinion_state::{CATALOG_GROUP, FIRST_DATA_GROUP, NodeId, ReplicaId, Replies};
+use pinion_wal::{GroupId, LogIndex};
+
 use super::env::Env;
 use super::{Groups, Member};
 use crate::consensus::peer::{Notice, Outgoing, Receipt, Said};
 use crate::consensus::storage::LogPoint;
-use crate::limits::{ELECTION_TICKS, SEEK_BACKOFF_MAX, SEEK_TICKS};
-use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, ReplicaId, Replies, planted};
+use crate::limits::SEEK_BACKOFF_MAX;
 
 /// Whether a member that has heard no leader for so many ticks asks for one now.
 pub(super) fn is_seek_due(unheard_ticks: usize, env: &Env) -> bool {

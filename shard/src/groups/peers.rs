@@ -6,7 +6,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use pinion_wal::{LogIndex, Mono, Term};
+use pinion_io::Mono;
+use pinion_state::limits::{
+    CONTRADICTION_TOLD_MS, ELECTION_TICKS, FRAME_BEATS_MAX, TICK_MS, UNAPPLIED_BYTES_MAX,
+};
+use pinion_state::members::Members;
+use pinion_state::{CLOCK_GROUP, NodeId, Now, ReplicaId, Replies};
+use pinion_wal::{GroupId, LogIndex, Term};
 use raft::eraftpb::{Message, MessageType};
 
 use super::quiescence::Sleep;
@@ -15,11 +21,9 @@ use super::{Groups, Member};
 use crate::clock::{Gauge, Walls};
 use crate::consensus::node::{Misuse, Ready};
 use crate::consensus::peer::{Beat, Condition, Frame, Heartbeats, Outgoing, Role, Said, is_answer};
+use crate::directory::loss;
 use crate::group::Led;
-use crate::limits::{CONTRADICTION_TOLD_MS, ELECTION_TICKS, FRAME_BEATS_MAX, TICK_MS, UNAPPLIED_BYTES_MAX};
-use crate::membership::members::Members;
 use crate::register::Register;
-use crate::{CLOCK_GROUP, GroupId, NodeId, Now, ReplicaId, Replies, loss};
 
 /// What a core knows of other nodes.
 pub(super) struct Peers {
@@ -44,7 +48,6 @@ pub(super) struct Peers {
     /// Those of this turn.
     heartbeats: Vec<Heartbeats>,
     /// Copies of the urgent frames that left, for the judge of a simulation if it has asked for them.
-    #[cfg(feature = "harness")]
     overheard: Option<Vec<Outgoing>>,
     pub pieces: Rc<Pieces>,
     /// Until then, snapshots are copied without a rate limit.
@@ -66,7 +69,6 @@ impl Peers {
             gauge: Gauge::default(),
             contradicted: None,
             heartbeats: Vec::new(),
-            #[cfg(feature = "harness")]
             overheard: None,
             pieces: Rc::default(),
             hurries_until: Mono(0),
@@ -161,7 +163,6 @@ impl Groups {
             self.env.peers.heartbeats.drain(..).map(|frame| (frame.to.node(), Said::Heartbeats(frame)));
         outgoing.splice(..0, heartbeats.map(|(to, said)| said.to(to)));
         outgoing.extend(self.env.peers.pieces.take());
-        #[cfg(feature = "harness")]
         if let Some(overheard) = &mut self.env.peers.overheard {
             overheard.extend(
                 outgoing
@@ -174,7 +175,6 @@ impl Groups {
     }
 
     /// The urgent frames that left since the last call; none at the first.
-    #[cfg(feature = "harness")]
     pub fn take_overheard(&mut self) -> Vec<Outgoing> {
         self.env.peers.overheard.replace(Vec::new()).unwrap_or_default()
     }
@@ -246,30 +246,25 @@ impl Groups {
     }
 
     /// Whether a member was found to contradict the logs of this core, for the judge of a simulation.
-    #[cfg(feature = "harness")]
-    pub(crate) const fn was_contradicted(&self) -> bool {
+    pub const fn was_contradicted(&self) -> bool {
         self.env.peers.contradicted.is_some()
     }
 
     /// The groups that could be opened, for simulations.
-    #[cfg(feature = "harness")]
-    pub(crate) fn all(&self) -> impl Iterator<Item = &crate::group::Group> {
+    pub fn all(&self) -> impl Iterator<Item = &crate::group::Group> {
         self.members.iter().map(|member| &member.group)
     }
 
     /// The groups without a replica here, for simulations.
-    #[cfg(feature = "harness")]
-    pub(crate) fn vacant(&self) -> impl Iterator<Item = super::ReplicaStatus> {
+    pub fn vacant(&self) -> impl Iterator<Item = super::ReplicaStatus> {
         self.vacancies.statuses(GroupId(0)..GroupId(u32::MAX), &self.env)
     }
 
-    #[cfg(feature = "harness")]
-    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut crate::group::Group> {
+    pub fn all_mut(&mut self) -> impl Iterator<Item = &mut crate::group::Group> {
         self.members.iter_mut().map(|member| &mut member.group)
     }
 
     /// Hands a leadership over to any voter that keeps up, for simulations.
-    #[cfg(feature = "harness")]
     pub fn hand_over(&mut self, group: GroupId) -> bool {
         let Some(at) = self.position_of(group) else { return false };
         let (group, own) = (&self.members[at].group, self.env.layout.replica());
@@ -308,7 +303,7 @@ impl Groups {
         }
         let (mut sent, common) = (None, group.node.common());
         let mut sent_at = self.env.now.mono;
-        if crate::planted::is("lease-follows-election-timeout") {
+        if pinion_io::planted::is("lease-follows-election-timeout") {
             sent_at = sent_at.plus_millis((self.env.election_ticks - ELECTION_TICKS) as u64 * TICK_MS);
         }
         for message in messages {
@@ -356,15 +351,15 @@ impl Groups {
 
     /// Hands a leadership over as a stopping or a damaged leader does, after all followers have declined and
     /// one has reported missing rows. Returns false, and does nothing, unless all followers keep up.
-    #[cfg(test)]
-    pub(crate) fn abdicate(&mut self, group: GroupId, without_rows: ReplicaId, is_stopping: bool) -> bool {
+    pub fn abdicate(&mut self, group: GroupId, without_rows: ReplicaId, is_stopping: bool) -> bool {
         let at = self.position_of(group).expect("it lives here");
         let group = &mut self.members[at].group;
         let followers = Vec::from_iter(group.configuration.others(group.node.replica()));
         if !followers.iter().all(|follower| group.node.keeps_up(*follower)) {
             return false;
         }
-        let (last, mut out) = (group.node.last().index, |_: crate::ReplyTo, _: crate::Reply<'_>| {});
+        let (last, mut out) =
+            (group.node.last().index, |_: pinion_state::ReplyTo, _: pinion_state::Reply<'_>| {});
         for follower in followers {
             let lacks_rows = follower == without_rows;
             let condition =
@@ -382,8 +377,7 @@ impl Groups {
     }
 
     /// Begins to hand a leadership over to this replica, if it can take it.
-    #[cfg(test)]
-    pub(crate) fn bequeath(&mut self, group: GroupId, heir: ReplicaId) {
+    pub fn bequeath(&mut self, group: GroupId, heir: ReplicaId) {
         let at = self.position_of(group).expect("it lives here");
         if self.members[at].group.node.keeps_up(heir) {
             self.env.hand_over_to(&mut self.members[at].group, heir);

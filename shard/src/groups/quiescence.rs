@@ -14,13 +14,13 @@
 
 use std::collections::BTreeSet;
 
+use pinion_state::limits::{ASK_TICKS, HEARTBEAT_TICKS, REST_TICKS};
+use pinion_state::{Configuration, FIRST_DATA_GROUP, ReplicaId};
 use raft::eraftpb::Message;
 
 use super::env::Env;
 use crate::consensus::peer::{Pulse, Rest, Said};
 use crate::group::Group;
-use crate::limits::{ASK_TICKS, HEARTBEAT_TICKS, REST_TICKS};
-use crate::{Configuration, FIRST_DATA_GROUP, ReplicaId};
 
 /// Whether a group sleeps.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,13 +1,14 @@
 //! Runs the [jobs](super::jobs) of a core's groups, and the other work of a turn on ranges.
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
+use pinion_state::catalog::settings::Kind;
+use pinion_state::limits::ELECTION_TICKS;
+use pinion_state::{CoreId, ReplicaId, Replies};
+use pinion_wal::GroupId;
 
 use super::env::POLL_MS;
 use super::jobs::{Jobs, StallWatch};
 use super::{Groups, Member};
-use crate::limits::ELECTION_TICKS;
-use crate::scheduler::Kind;
-use crate::{CoreId, GroupId, ReplicaId, Replies, planted};
 
 impl Groups {
     /// Does the work of this turn on the catalog, on jobs and on the list of groups.

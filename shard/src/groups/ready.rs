@@ -1,14 +1,14 @@
 //! What Raft has ready for one group: entries to log, and committed ones to apply.
 
-use pinion_wal::{EntryRef, HardState};
+use pinion_io::planted;
+use pinion_state::{CLOCK_GROUP, Committed, Halt, Replies, ReplyError};
+use pinion_wal::{EntryRef, HardState, LogIndex, Term};
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Groups;
 use super::env::Flight;
-use crate::apply::{Committed, Halt};
 use crate::consensus::node::Ready;
 use crate::group::{Event, Group};
-use crate::{CLOCK_GROUP, LogIndex, Replies, ReplyError, Term, planted};
 
 impl Groups {
     /// Lets leaders overwrite rows in place. [`Groups::read_at`] then refuses timestamps below the last such write.

@@ -4,14 +4,13 @@ mod compaction;
 mod elements;
 mod expiry;
 
-use pinion_wal::Mono;
-
-use super::env::Env;
-use crate::group::Group;
-
 use compaction::Reclaimer;
 use elements::Collector;
 use expiry::Sweep;
+use pinion_io::Mono;
+
+use super::env::Env;
+use crate::group::Group;
 
 /// The background work of one replica.
 pub(super) struct Reclamation {

@@ -3,12 +3,14 @@
 
 use std::collections::VecDeque;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::{Prepared, Replies, Reply, ReplyError, ReplyTo};
+use pinion_wal::GroupId;
 
 use super::Groups;
 use super::quiescence::Sleep;
 use crate::consensus::peer::{Question, Said, Vouch};
-use crate::{After, Freshness, GroupId, Prepared, Replies, Reply, ReplyError, ReplyTo};
+use crate::{After, Freshness};
 
 /// What the groups of a core share for reads on replicas.
 pub(super) struct Questions {

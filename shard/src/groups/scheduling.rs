@@ -3,19 +3,22 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
+use pinion_io::Mono;
+use pinion_io::task::{Class, Join, Spawner};
 use pinion_lsm::{KeyRange, Sizes};
-use pinion_wal::Mono;
-use pinion_wal::task::{Class, Join, Spawner};
+use pinion_state::catalog::settings::Kind;
+use pinion_state::catalog::{Catalog, GroupRecord};
+use pinion_state::members::Level;
+use pinion_state::placement::Rule;
+use pinion_state::{CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, Keyspace, ReplicaId};
+use pinion_wal::{GroupId, Term};
 
 use super::env::POLL_MS;
 use super::{Groups, Member};
-use crate::catalog::{Catalog, GroupRecord};
-use crate::members::Level;
-use crate::placement::Rule;
+use crate::Load;
 use crate::register::board::Note;
 use crate::scheduler::report::{Leading, Report, Sent};
-use crate::scheduler::{Context, Kind, Outlook, Scheduler, Settings};
-use crate::{CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, GroupId, Keyspace, Load, ReplicaId, Term};
+use crate::scheduler::{Context, Outlook, Scheduler, Settings};
 
 /// One report covers at most this many groups.
 const PAGE_GROUPS: usize = 256;

@@ -26,13 +26,14 @@ mod take;
 use std::cell::{Cell, RefCell};
 
 use give::Gives;
-use pinion_wal::{LogIndex, Mono};
+use pinion_io::Mono;
+use pinion_state::ReplicaId;
+use pinion_wal::LogIndex;
 use raft::eraftpb::Message;
 use repair::Repair;
 use take::Takes;
 
 use super::env::Env;
-use crate::ReplicaId;
 use crate::consensus::peer::{Outgoing, Part, Said, Snapshot, Transfer};
 use crate::group::Group;
 

@@ -1,13 +1,13 @@
 //! Keeps the memtables and the log of a core within their budgets, and passes on requests to free space.
 
+use pinion_io::planted;
 use pinion_lsm::Engine;
-use pinion_wal::Wal;
+use pinion_state::limits::REPLY_CACHE_BYTES_MAX;
+use pinion_state::{Apply, FIRST_DATA_GROUP};
+use pinion_wal::{GroupId, Wal};
 
 use super::{Groups, Member, Options};
-use crate::apply::Apply;
 use crate::consensus::storage::LogPoint;
-use crate::limits::REPLY_CACHE_BYTES_MAX;
-use crate::{FIRST_DATA_GROUP, GroupId, planted};
 
 /// Below so many bytes a memtable is too small for a table, which costs three syncs and a part in a compaction.
 const SMALL_BYTES: u64 = 256 << 10;

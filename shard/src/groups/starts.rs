@@ -1,13 +1,13 @@
 //! Stores what reveals a member that has lost acknowledged entries: the [file of starts](crate::register::starts),
 //! and the commit index of each group. No request waits for either.
 
-use pinion_wal::Mono;
-use pinion_wal::disk::twin;
-use pinion_wal::task::{Class, Join};
+use pinion_io::Mono;
+use pinion_io::disk::twin;
+use pinion_io::task::{Class, Join};
+use pinion_state::{CATALOG_GROUP, CLOCK_GROUP};
 
 use super::Groups;
 use crate::register::starts::FILE;
-use crate::{CATALOG_GROUP, CLOCK_GROUP};
 
 /// The progress of peers is stored at most once in this many milliseconds.
 const PROGRESS_MS: u64 = 5_000;

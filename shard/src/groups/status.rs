@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 
+use pinion_state::apply::Awaited;
+use pinion_state::{Configuration, ReplicaId};
+use pinion_wal::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::{Groups, Member};
-use crate::apply::Awaited;
 use crate::group::load::RangeLoad;
 use crate::group::{Group, Rows, Standing};
-use crate::{Configuration, GroupId, ReplicaId};
 
 /// How one replica stands. Nodes are named by their ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +48,7 @@ pub struct ReplicaStatus {
     pub bytes: u64,
     /// The others, if it leads.
     pub followers: Vec<FollowerStatus>,
-    /// The [time shift](crate::members::Members::time_shift_ms) of its configuration. Earlier programs omit it.
+    /// The [time shift](pinion_state::members::Members::time_shift_ms) of its configuration. Earlier programs omit it.
     #[serde(default)]
     pub time_shift_ms: i64,
     /// Whether an operator has chosen the nodes of the group. Earlier programs omit it.

@@ -3,13 +3,13 @@
 //! Every other member is a learner with all rows, so a vote moves without a copy. The leader of each
 //! group swaps one voter for one learner in a joint configuration. It needs no job, and no catalog leader.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::catalog::NodeRecord;
+use pinion_state::catalog::settings::Kind;
+use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, Configuration, ReplicaId};
 
 use super::Groups;
-use crate::catalog::NodeRecord;
 use crate::group::Group;
-use crate::scheduler::Kind;
-use crate::{CATALOG_GROUP, CLOCK_GROUP, Configuration, ReplicaId};
 
 impl Groups {
     /// Moves at most one vote in each system group that this core leads.

@@ -1,19 +1,20 @@
 //! Runs the Raft clocks of the groups that are awake, and lets groups [sleep](super::quiescence) and wake.
 
+use pinion_state::catalog::Catalog;
+use pinion_state::catalog::settings::{ELECTION_TIMEOUT, Setting};
+use pinion_state::limits::{ELECTIONS_PER_TICK_MAX, RANK_PATIENCE_TICKS, TICK_MS};
+use pinion_state::{FIRST_DATA_GROUP, Replies};
+
 use super::quiescence::{Activity, Quiescence, Sleep};
 use super::{Groups, Member};
-use crate::catalog::Catalog;
-use crate::catalog::settings::{ELECTION_TIMEOUT, Setting};
 use crate::consensus::peer::Rest;
 use crate::directory::vacant::VACATED;
-use crate::limits::{ELECTIONS_PER_TICK_MAX, RANK_PATIENCE_TICKS, TICK_MS};
-use crate::{FIRST_DATA_GROUP, Replies};
 
 impl Groups {
     /// Takes over the election timeout of a new catalog. Each replica gets it at its next tick.
     pub(super) fn follow_election_timeout(&mut self, catalog: &Catalog) {
         let millis = Setting::named(ELECTION_TIMEOUT).and_then(|setting| setting.value(&catalog.settings));
-        if !crate::planted::is("election-timeout-ignored") {
+        if !pinion_io::planted::is("election-timeout-ignored") {
             self.env.election_ticks = millis.expect("the setting has a default").div_ceil(TICK_MS) as usize;
         }
     }
@@ -59,7 +60,7 @@ impl Groups {
                     ));
                     continue;
                 }
-                if !crate::planted::is("returned-replica-looks-vacant") {
+                if !pinion_io::planted::is("returned-replica-looks-vacant") {
                     group.node.clear_vote_marker(VACATED);
                 }
                 group.node.tick();

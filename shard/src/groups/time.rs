@@ -11,7 +11,7 @@
 //! or leaves. It is added to an absolute deadline, and to a wall clock that the oracle follows or that
 //! stands in for the oracle. EXPIRETIME and the plan of a forced recovery subtract it.
 //!
-//! The shift is part of the [member list](crate::members::Members). The catalog commits it, and the
+//! The shift is part of the [member list](pinion_state::members::Members). The catalog commits it, and the
 //! leader of each group copies it into that group's configuration, like the feature level.
 //!
 //! | invariant | reason |
@@ -25,13 +25,13 @@
 //! compaction had already dropped them, which differs between replicas. And a 30-second lock that
 //! was taken under the wrong time would be held for the whole offset.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::limits::{HEARTBEAT_TICKS, TICK_MS};
+use pinion_state::members::Level;
+use pinion_state::{CLOCK_GROUP, Control, Now};
 
 use super::Groups;
 use crate::clock::{OFFSET_MS_MAX, Oracle, Stored, shift_to};
-use crate::limits::{HEARTBEAT_TICKS, TICK_MS};
-use crate::membership::members::Level;
-use crate::{CLOCK_GROUP, Control, Now};
 
 /// Who waits for timestamps of another node looks so often whether this one keeps the clock by now, in milliseconds.
 const LOOK_ABROAD_MS: u64 = 20;

@@ -2,17 +2,17 @@
 
 use std::ops::Range;
 
-use pinion_wal::Mono;
-use pinion_wal::disk::Disk;
-
-use super::{Groups, Options};
-use crate::operation::Operation;
-use crate::traffic::keys::Source;
-use crate::traffic::{HeatMap, History, HistoryFile, Sampler, Traffic};
-use crate::{
+use pinion_io::Mono;
+use pinion_io::disk::Disk;
+use pinion_state::operation::Operation;
+use pinion_state::{
     Batch, BatchBuf, Command, CoreId, FIRST_DATA_GROUP, Identity, Key, Keyspace, Kind, List, Prepared, Read,
     Role, SYSTEM_DATABASE,
 };
+
+use super::{Groups, Options};
+use crate::traffic::keys::Source;
+use crate::traffic::{HeatMap, History, HistoryFile, Sampler, Traffic};
 
 /// The samples and the history of a core.
 pub(super) struct Sampling {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use pinion_state::transaction::{LockStatus, Open};
+
 use super::Groups;
-use crate::members::Register;
-use crate::transaction::{LockStatus, Open};
+use crate::register::Register;
 
 impl Groups {
     /// Keeps track of whether a group leads and has open transactions.

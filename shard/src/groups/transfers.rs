@@ -1,9 +1,9 @@
 //! Passes messages and turns to the [snapshots](super::snapshots) of a core's groups.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_wal::GroupId;
 
 use super::{Groups, Member};
-use crate::GroupId;
 use crate::consensus::peer::{Part, Transfer};
 use crate::group::{Event, Rows};
 

@@ -8,6 +8,9 @@ mod trees;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use pinion_state::limits::ELECTION_TICKS;
+use pinion_state::{Configuration, ReplicaId};
+use pinion_wal::{GroupId, LogIndex, Term};
 pub(super) use trees::Remains;
 use trees::Trees;
 
@@ -18,8 +21,6 @@ use super::status::ReplicaStatus;
 use crate::consensus::peer::{Notice, Pulse, Rest};
 use crate::consensus::storage::LogPoint;
 use crate::group::Led;
-use crate::limits::ELECTION_TICKS;
-use crate::{Configuration, GroupId, LogIndex, ReplicaId, Term};
 
 /// In a large cluster, a core sends about this many messages per tick in search of leaders.
 const SEEKS_PER_TICK: usize = 256;

@@ -1,4 +1,4 @@
-//! What the threads of a node share about the [accounts](crate::catalog::accounts) of their cluster.
+//! What the threads of a node share about the [accounts](pinion_state::catalog::accounts) of their cluster.
 //!
 //! Core 0 writes the accounts and the lease. Read the lease first: it covers what was written before it.
 
@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pinion_wal::Mono;
-
-use crate::CoreId;
-use crate::catalog::accounts::{Accounts, Compare, Files};
+use pinion_io::Mono;
+use pinion_state::CoreId;
+use pinion_state::catalog::accounts::{Accounts, Compare, Files};
 
 /// How the files of a node change the accounts.
 #[derive(Clone, Copy, Debug)]

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use pinion_state::Layout;
+use pinion_state::catalog::accounts::Edit;
+use pinion_state::catalog::{Catalog, Checkpoint, Progress, Request};
 use serde::{Deserialize, Serialize};
 
-use crate::Layout;
-use crate::catalog::accounts::Edit;
-use crate::catalog::{Catalog, Checkpoint, Progress, Request};
 use crate::limits::NOTES_MAX;
 use crate::scheduler::report::{Mailbox, Report};
 

@@ -18,14 +18,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use pinion_wal::disk::twin::TwinError;
-use pinion_wal::disk::{Disk, DiskError, twin};
+use pinion_io::disk::twin::{self, TwinError};
+use pinion_io::disk::{Disk, DiskError};
+use pinion_io::planted;
+use pinion_state::limits::{CORES_MAX, MEMBERS_MAX};
+use pinion_state::members::Members;
+use pinion_state::{ClusterId, CoreId, NodeId};
 use pinion_wal::{Recovered, Wal};
 use serde::{Deserialize, Serialize};
-
-use crate::limits::{CORES_MAX, MEMBERS_MAX};
-use crate::members::Members;
-use crate::{ClusterId, CoreId, NodeId, planted};
 
 pub(crate) const FILE: &str = "STARTS";
 /// An older start cannot be checked.

@@ -8,7 +8,8 @@
 
 use std::collections::{BTreeSet, BinaryHeap};
 
-use super::Kind;
+use pinion_state::catalog::settings::Kind;
+
 use super::planner::{BYTES, Burden, LOAD, Planner, Weight};
 use super::view::Action;
 

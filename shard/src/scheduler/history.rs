@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use pinion_state::catalog::{Catalog, GroupRecord, Job, Phase, Request};
+use pinion_state::members::Members;
+
 use super::Health;
 use super::report::{Leading, Report};
 use super::settings::Settings;
 use super::space::DiskSpace;
 use super::view::{Cluster, Node, Range, Running, Voter};
-use crate::catalog::{Catalog, GroupRecord, Job, Phase, Request};
-use crate::members::Members;
 
 /// A range is hot if all of this many windows in a row were.
 const WINDOWS: usize = 4;

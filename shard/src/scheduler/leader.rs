@@ -2,18 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::collect::CollectTree as _;
+use pinion_io::collect::CollectTree as _;
+use pinion_state::catalog::settings::Kind;
+use pinion_state::catalog::{Catalog, NodeRecord, Request};
+use pinion_state::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
+use pinion_state::members::Members;
+use pinion_state::membership::Voters;
 use serde::{Deserialize, Serialize};
 
+use super::Health;
 use super::history::History;
 use super::planner::plan;
 use super::report::Report;
 use super::settings::Settings;
 use super::view::{Action, Cluster, Decision, Node};
-use super::{Health, Kind};
-use crate::catalog::{Catalog, NodeRecord, Request, Voters};
-use crate::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
-use crate::members::Members;
 
 /// What the scheduler knows and intends, for operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use super::Kind;
+use pinion_state::catalog::settings::Kind;
+
 use super::planner::Planner;
 use super::view::{Action, Range};
 

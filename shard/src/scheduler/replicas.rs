@@ -1,6 +1,7 @@
 //! The moves that keep data safe: repair, zones and decommissioning.
 
-use super::Kind;
+use pinion_state::catalog::settings::Kind;
+
 use super::planner::Planner;
 use super::view::{Range, Running};
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-pub(super) use crate::catalog::settings::KINDS;
-use crate::catalog::settings::{self, Setting};
+use pinion_state::catalog::settings::{self, KINDS, Setting};
 
 /// The number of settings before the limits of the kinds, in release 0.2.
 const GENERAL_SETTINGS: usize = 10;

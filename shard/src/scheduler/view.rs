@@ -1,9 +1,8 @@
 //! The planner's input and output. Nodes and ranges refer to each other by index. Bounds are wider
 //! than slots, so the planner does not depend on the kind of keyspace.
 
+use pinion_state::catalog::settings::Kind;
 use serde::{Deserialize, Serialize};
-
-use super::Kind;
 
 /// The catalog, the reports and their history, joined.
 #[derive(Clone, Debug, Default)]
@@ -121,7 +120,7 @@ pub(crate) struct Running {
     pub can_abandon: bool,
 }
 
-/// A [request](crate::catalog::Request) in the planner's terms.
+/// A [request](pinion_state::catalog::Request) in the planner's terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Split { range: usize, at: u32 },

@@ -5,12 +5,12 @@
 //!
 //! The file is never encrypted. A node that has a key file stores no key names in it.
 
-use pinion_wal::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
-use pinion_wal::task::{Class, Join, Spawner};
+use pinion_io::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
+use pinion_io::task::{Class, Join, Spawner};
+use pinion_state::CoreId;
 
 use super::history::{History, RECORDS_MAX};
 use super::record::Record;
-use crate::CoreId;
 
 const PREFIX: &str = "traffic-";
 

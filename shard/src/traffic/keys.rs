@@ -3,9 +3,9 @@
 //! A command counts for each key that it names, and as a write if it is logged. A transaction across
 //! groups, or a script, counts a read for each key that it fetches and a write for each that it changes.
 
-use crate::operation::transaction::{Commit, Decoded, Fetch, Peek, Prepare, RowName, Stage};
-use crate::operation::{Operation, Program};
-use crate::{Command, Key, REDIS_KEYSPACE, Read, decode_row};
+use pinion_state::operation::transaction::{Commit, Decoded, Fetch, Peek, Prepare, RowName, Stage};
+use pinion_state::operation::{Operation, Program};
+use pinion_state::{Command, Key, REDIS_KEYSPACE, Read, decode_row};
 
 /// A request.
 #[derive(Clone, Copy)]

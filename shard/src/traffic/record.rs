@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
-use pinion_wal::disk::BLOCK_BYTES;
-
-use crate::SLOT_COUNT;
-use crate::encoding::take_array;
+use pinion_io::disk::BLOCK_BYTES;
+use pinion_state::SLOT_COUNT;
+use pinion_state::encoding::take_array;
 
 /// The history counts this many neighbouring slots together, as one band.
 pub const BAND_SLOTS: u16 = 64;

@@ -5,13 +5,13 @@
 
 use std::ops::Range;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::Now;
 
 use super::Traffic;
 use super::keys::{Source, for_each_key};
 use super::record::{BAND_SLOTS, Record};
 use super::sketch::Sketch;
-use crate::Now;
 
 /// The number of samples that a window aims for.
 const SAMPLES: usize = 1_024;

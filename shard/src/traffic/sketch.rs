@@ -4,8 +4,9 @@
 //! estimate, and inherits that estimate. So a key stays if it has over a quarter of its set's samples,
 //! which is about 1 % of all samples. Only the counts since a key entered are reported.
 
+use pinion_state::Key;
+
 use super::record::{Counts, HotKey, NAME_BYTES_MAX};
-use crate::Key;
 
 const SETS: usize = 32;
 const WAYS: usize = 4;

@@ -1,11 +1,11 @@
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::{Command, Key, Now, Read, SLOT_COUNT, Slot};
 
 use super::history::RECORDS_MAX;
 use super::keys::Source;
 use super::record::{KEYS_MAX, NAME_BYTES_MAX, Record};
 use super::sampler::SAMPLES_MAX;
 use super::*;
-use crate::{Command, Key, Now, Read, SLOT_COUNT, Slot};
 
 const ALL: std::ops::Range<u16> = 0..SLOT_COUNT;
 
@@ -137,7 +137,7 @@ fn the_largest_record_fits_a_block_and_any_damage_is_detected() {
     record.add_keys(&(0..100).map(key).collect::<Vec<_>>(), 1.0);
     let mut bytes = Vec::new();
     record.encode(&mut bytes);
-    assert!(record.keys.len() == KEYS_MAX && bytes.len() <= pinion_wal::disk::BLOCK_BYTES);
+    assert!(record.keys.len() == KEYS_MAX && bytes.len() <= pinion_io::disk::BLOCK_BYTES);
     assert_eq!(Record::decode(&mut &bytes[..]), Some(record));
     for at in (0..bytes.len()).step_by(5) {
         bytes[at] ^= 0x10;

@@ -36,8 +36,11 @@ use segments::{Count, SEGMENT_BYTES, Segments};
 use snapshot::Page;
 pub use snapshot::{Expired, Snapshot};
 
+use pinion_io::planted;
+use pinion_lsm::Timestamp;
+
 use crate::limits::{CENSUS_SAMPLE_SHIFT_MIN, CENSUS_SEGMENTS};
-use crate::{Owned, Row, SLOT_COUNT, Slot, Timestamp, planted};
+use crate::{Owned, Row, SLOT_COUNT, Slot};
 
 /// The expiry of a key without a TTL.
 const NEVER: u64 = u64::MAX;

@@ -1,8 +1,6 @@
 //! Identities of this crate, and those of the crates below that its users need.
 
-pub use pinion_lsm::Timestamp;
-use pinion_wal::newtype;
-pub use pinion_wal::{GroupId, LogIndex, Term};
+use pinion_wal::{GroupId, newtype};
 
 newtype! {
     /// A core of a node: one pinned thread and everything it owns.

@@ -16,7 +16,9 @@ pub use file::{FILE, LayoutError, MARKER, load, load_for_recovery, open, store, 
 pub use format::FormatError;
 pub use homes::{Home, Homes};
 
-use crate::ids::{ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId};
+use pinion_wal::GroupId;
+
+use crate::ids::{ClusterId, CoreId, FIRST_DATA_GROUP, NodeId, ReplicaId};
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX, NODES_MAX};
 use crate::membership::members::Members;
 use crate::membership::placement::{Rule, VoterSet};

@@ -1,8 +1,5 @@
 //! The replicated state machine of a group: its rows, its commands and their execution.
 //!
-//! This crate is internal, and has no stable API. Use `pinion-shard`, which re-exports the public items.
-//! Items that are hidden from the documentation exist only for that crate.
-//!
 //! Start with [`Apply`], which executes a log, and [`operation`], which defines commands. A state machine
 //! stays on the thread of its core. The caller passes in the time and the disk.
 //!
@@ -36,6 +33,7 @@ pub mod layout;
 pub mod limits;
 pub mod membership;
 mod now;
+#[cfg(all(test, debug_assertions))]
 mod planted;
 mod replicated;
 mod reply;
@@ -69,10 +67,7 @@ pub use encoding::released::ValueType;
 pub use encoding::row::{KeyType, ReadFailure, Row, RowError};
 pub use encoding::{part, rdb};
 pub use future::BoxFuture;
-pub use ids::{
-    CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, GroupId, LogIndex, NodeId, RangeId,
-    ReplicaId, Term, Timestamp,
-};
+pub use ids::{CATALOG_GROUP, CLOCK_GROUP, ClusterId, CoreId, FIRST_DATA_GROUP, NodeId, RangeId, ReplicaId};
 pub use layout::Layout;
 pub use membership::configuration::{Configuration, Preference};
 pub use membership::{members, placement};

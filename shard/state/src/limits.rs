@@ -350,9 +350,9 @@ pub const CONTRADICTION_TOLD_MS: u64 = 60_000;
 pub const REMARKS_MAX: usize = 1_000;
 
 const _: () =
-    assert!(SNAPSHOT_BYTES_PER_SECOND_MIN / PIECES_PER_SECOND_MIN >= pinion_wal::disk::BLOCK_BYTES as u64);
+    assert!(SNAPSHOT_BYTES_PER_SECOND_MIN / PIECES_PER_SECOND_MIN >= pinion_io::disk::BLOCK_BYTES as u64);
 const _: () = assert!(SNAPSHOTS_TAKEN_MAX as u64 * 1_000 / PIECES_PER_SECOND_MIN < PIECE_AGAIN_MS);
-const _: () = assert!(PIECE_BYTES_MAX.is_multiple_of(pinion_wal::disk::BLOCK_BYTES));
+const _: () = assert!(PIECE_BYTES_MAX.is_multiple_of(pinion_io::disk::BLOCK_BYTES));
 const _: () = assert!(2 * pinion_lsm::SNAPSHOT_WAIT_MILLIS_MAX < PIECE_AGAIN_MS);
 const _: () = assert!(2 * PIECE_AGAIN_MS < PIECE_PATIENCE_MS && PIECE_PATIENCE_MS < SNAPSHOT_KEPT_MS);
 

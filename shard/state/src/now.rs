@@ -1,6 +1,6 @@
 //! The time of a turn.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
 
 /// The clocks of the host, sampled once per turn after its inbox was closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

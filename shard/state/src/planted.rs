@@ -1,10 +1,7 @@
-//! Bugs planted on purpose. `pinion_shard::planted` lists them.
+//! Bugs planted on purpose. `pinion_io::planted` lists them.
 
-pub(crate) use pinion_wal::planted::*;
-
-#[cfg(all(test, debug_assertions))]
 mod tests {
-    use super::assert_caught;
+    use pinion_io::planted::assert_caught;
 
     #[test]
     fn bugs_of_the_state_machine_are_caught() {

@@ -259,7 +259,7 @@ pub trait Replies {
     /// Asks a core to recall its requests that wait in a group. Returns false if origins keep their requests, so that
     /// a refusal is enough.
     #[doc(hidden)]
-    fn ask_to_recall(&mut self, _origin: CoreId, _group: crate::GroupId) -> bool {
+    fn ask_to_recall(&mut self, _origin: CoreId, _group: pinion_wal::GroupId) -> bool {
         true
     }
 

@@ -15,12 +15,12 @@
 //! The rejected alternative is to hold the safe point back. That keeps every version that is written
 //! during the backup, and not one for each row.
 
-mod serve;
+pub(crate) mod serve;
 mod value;
 
 use std::collections::BTreeSet;
 
-use pinion_wal::collect::CollectTree as _;
+use pinion_io::collect::CollectTree as _;
 pub(crate) use serve::serve;
 pub use value::LiveKey;
 
@@ -28,10 +28,11 @@ use crate::encoding::key::Keyspace;
 use crate::operation::transaction::{ListPins, Pin, ReadPage};
 use crate::operation::{Argument, Encode, Sequence};
 pub use crate::transaction::session::Cut;
+use pinion_lsm::Timestamp;
+use pinion_wal::GroupId;
+
 use crate::transaction::{Abort, Link};
-use crate::{
-    BoxFuture, GroupId, Malformed, OwnedReply, ReplyError, SLOT_COUNT, SYSTEM_DATABASE, Slot, Timestamp,
-};
+use crate::{BoxFuture, Malformed, OwnedReply, ReplyError, SLOT_COUNT, SYSTEM_DATABASE, Slot};
 
 /// A row key and its cell. In a page of changes, a deleted row has no cell. The key names its
 /// database by the number that clients use.

@@ -3,16 +3,18 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use pinion_io::Ticks;
+use pinion_io::disk::{Disk, block_on, run_until};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
-use pinion_shard::crash::{Load, SimNode, SimOptions, StartError};
-use pinion_shard::layout::{self, Founding, Wanted};
-use pinion_shard::loss::{Accepted, LossError, accept_loss};
-use pinion_shard::rehome::RehomeError;
-use pinion_shard::{ClusterId, GroupId, LogIndex, NodeId, OpenError, Standing};
-use pinion_wal::disk::sim::{Faults, Image, Pattern, SimDisk};
-use pinion_wal::disk::{Disk, block_on, run_until};
-use pinion_wal::task::Tasks;
-use pinion_wal::{EntryRef, HardState, LogId, Term, Ticks, Wal};
+use pinion_shard::directory::loss::{Accepted, LossError, accept_loss};
+use pinion_shard::directory::rehome::RehomeError;
+use pinion_shard::{OpenError, Standing};
+use pinion_shard_testkit::crash::{Load, SimNode, SimOptions, StartError};
+use pinion_state::layout::{self, Founding, Wanted};
+use pinion_state::{ClusterId, NodeId};
+use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
+use pinion_wal::{EntryRef, GroupId, HardState, LogId, LogIndex, Term, Wal};
 
 const GROUPS: u32 = 3;
 /// The only group of log 1.

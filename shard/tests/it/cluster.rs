@@ -1,7 +1,7 @@
 //! Groups with replicas on several nodes, under faults.
 
-use pinion_shard::cluster::{Plan, Report, run};
-use pinion_wal::seeds::Seeds;
+use pinion_shard_testkit::cluster::{Plan, Report, run};
+use pinion_testkit::seeds::Seeds;
 
 /// T3, T12, D1: whatever happens to nodes, disks and network, counters answer as one that is counted in one place.
 #[test]

@@ -1,8 +1,8 @@
 //! Crash points of a node: its log and rows together, on one and two cores.
 
-use pinion_shard::crash::{MemtableBytes, Report, Workload, crash_moves, fail_each, run};
-use pinion_wal::disk::sim::{PATTERNS, Pattern};
-use pinion_wal::seeds::{seed, size};
+use pinion_shard_testkit::crash::{MemtableBytes, Report, Workload, crash_moves, fail_each, run};
+use pinion_testkit::disk::{PATTERNS, Pattern};
+use pinion_testkit::seeds::{seed, size};
 
 /// Every `PINION_CRASH_STEP`-th operation is a crash point; 1 tries them all.
 fn step(default: u64) -> u64 {

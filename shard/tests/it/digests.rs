@@ -1,7 +1,7 @@
 //! One log, however it is applied.
 
-use pinion_shard::crash::{Load, SimNode, SimOptions};
-use pinion_wal::disk::sim::{Faults, Image, Pattern, SimDisk};
+use pinion_shard_testkit::crash::{Load, SimNode, SimOptions};
+use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 
 const GROUPS: u32 = 4;
 

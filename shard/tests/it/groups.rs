@@ -4,17 +4,19 @@ mod operations;
 mod reap;
 mod small;
 
-use pinion_lsm::{Boundary, Cache, Engine, FlushState, TreeId};
-use pinion_shard::crash::{SimNode, SimOptions};
-use pinion_shard::operation::Encode;
-use pinion_shard::operation::transaction::Lock;
-use pinion_shard::{
-    After, BatchBuf, BatchBuilder, CLOCK_GROUP, Command, CoreId, Expire, GroupId, Groups, Key, Kind, NodeId,
-    Options, Origin, OwnedReply, Read, Reply, ReplyError, ReplyTo, SetWhen, Standing, Timestamp,
+use pinion_io::disk::{Disk, block_on};
+use pinion_io::task::Tasks;
+use pinion_lsm::{Boundary, Cache, Engine, FlushState, Timestamp, TreeId};
+use pinion_shard::{After, Groups, Options, Standing};
+use pinion_shard_testkit::crash::{SimNode, SimOptions};
+use pinion_state::operation::Encode;
+use pinion_state::operation::transaction::Lock;
+use pinion_state::{
+    BatchBuf, BatchBuilder, CLOCK_GROUP, Command, CoreId, Expire, Key, Kind, NodeId, Origin, OwnedReply,
+    Read, Reply, ReplyError, ReplyTo, SetWhen,
 };
-use pinion_wal::disk::sim::{Faults, Image, Pattern, SimDisk};
-use pinion_wal::disk::{Disk, block_on};
-use pinion_wal::task::Tasks;
+use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
+use pinion_wal::GroupId;
 
 const GROUP: GroupId = GroupId(16);
 
@@ -234,7 +236,7 @@ fn served_then_written() -> Option<String> {
 #[cfg(debug_assertions)]
 #[test]
 fn a_stamp_below_a_served_timestamp_is_caught() {
-    pinion_shard::planted::plant("stamp-below-served");
+    pinion_io::planted::plant("stamp-below-served");
     assert!(served_then_written().is_some());
 }
 
@@ -510,7 +512,7 @@ fn damage_to_acknowledged_records_is_refused() {
 
 struct Still;
 
-impl pinion_wal::Ticks for Still {
+impl pinion_io::Ticks for Still {
     fn now(&self) -> u64 {
         0
     }

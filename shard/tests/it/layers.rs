@@ -1,6 +1,6 @@
 //! Checks that each part of this crate and of `pinion-state` depends only on the parts below it.
 
-use pinion_wal::layers::{Sources, is_within};
+use pinion_testkit::layers::{Sources, is_within};
 
 /// The parts of `pinion-state`, lowest first.
 const STATE: &[&str] = &[

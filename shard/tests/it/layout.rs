@@ -1,9 +1,9 @@
 //! The file `NODE` on a simulated disk.
 
-use pinion_shard::layout::{self, Founding, LayoutError, Wanted};
-use pinion_shard::{ClusterId, NodeId};
-use pinion_wal::disk::sim::{Faults, Image, PATTERNS, SimDisk};
-use pinion_wal::disk::{Disk, block_on, run_until};
+use pinion_io::disk::{Disk, block_on, run_until};
+use pinion_state::layout::{self, Founding, LayoutError, Wanted};
+use pinion_state::{ClusterId, NodeId};
+use pinion_testkit::disk::{Faults, Image, PATTERNS, SimDisk};
 
 fn wanted(cores: u16, groups: Option<u32>) -> Wanted {
     Wanted { cores, groups, founding: Founding::alone(ClusterId(77), NodeId(3)) }
@@ -95,5 +95,5 @@ fn a_failed_operation_is_reported() {
 }
 
 fn reset(sim: &SimDisk) -> Image {
-    sim.crashed(pinion_wal::disk::sim::Pattern::Nothing, 1)
+    sim.crashed(pinion_testkit::disk::Pattern::Nothing, 1)
 }

@@ -1,11 +1,11 @@
 //! Logs and groups that are not there any more: nothing that was acknowledged is taken for something new.
 
-use pinion_shard::crash::{Load, SimNode, SimOptions, StartError};
-use pinion_shard::rehome::RehomeError;
-use pinion_shard::{GroupId, OpenError, Standing};
-use pinion_wal::disk::sim::{Faults, Image, Pattern, SimDisk};
-use pinion_wal::disk::{Disk, block_on};
-use pinion_wal::{EntryRef, LogId, LogIndex, Term, Wal};
+use pinion_io::disk::{Disk, block_on};
+use pinion_shard::directory::rehome::RehomeError;
+use pinion_shard::{OpenError, Standing};
+use pinion_shard_testkit::crash::{Load, SimNode, SimOptions, StartError};
+use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
+use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Term, Wal};
 
 const GROUPS: u32 = 3;
 

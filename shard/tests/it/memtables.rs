@@ -1,12 +1,13 @@
 //! What is not flushed stays within its budget: while groups serve, and while the log is replayed.
 
-use pinion_shard::crash::{Load, SimNode, SimOptions, StartError};
-use pinion_shard::{
-    BatchBuf, BatchBuilder, Command, CoreId, Expire, GroupId, Key, Kind, NodeId, Origin, OwnedReply, Reply,
+use pinion_io::disk::OpKind;
+use pinion_shard_testkit::crash::{Load, SimNode, SimOptions, StartError};
+use pinion_state::{
+    BatchBuf, BatchBuilder, Command, CoreId, Expire, Key, Kind, NodeId, Origin, OwnedReply, Reply,
     ReplyError, ReplyTo, SetWhen,
 };
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Image, Pattern, Rule, SimDisk};
+use pinion_testkit::disk::{Fault, Faults, Image, Pattern, Rule, SimDisk};
+use pinion_wal::GroupId;
 
 const GROUPS: u32 = 4;
 const BUDGET_BYTES: usize = 4 << 20;
@@ -65,7 +66,7 @@ fn a_write_that_is_slowed_down_is_answered() {
     let mut node = SimNode::start(SimDisk::new(1, faults), options(BUDGET_BYTES))
         .unwrap_or_else(|refused| panic!("{}", refused.1));
     assert!(node.run_ready());
-    let group = pinion_shard::FIRST_DATA_GROUP;
+    let group = pinion_state::FIRST_DATA_GROUP;
     let (mut slowest, mut number) = (0, 0);
     while memtable_bytes(&node) < BUDGET_BYTES / 16 * 15 {
         number += 1;
@@ -230,7 +231,7 @@ fn start_or_refuse(image: &Image, faults: Faults, budget_bytes: usize) -> Result
 fn a_replay_ends_whatever_operation_fails() {
     let image = rows_to_replay();
     let budget_bytes = BUDGET_BYTES / 4;
-    let every = pinion_wal::seeds::size("PINION_EVERY", 23) as usize;
+    let every = pinion_testkit::seeds::size("PINION_EVERY", 23) as usize;
     let (mut served, mut refused) = (0, 0);
     for nth in (1..1_500).step_by(every) {
         for for_ever in [false, true] {
@@ -284,7 +285,7 @@ fn what_a_full_disk_left_in_memory_is_replayed() {
     assert!(load.drive(&mut node, 1_000));
     node.disk_mut().set_faults(full.clone());
     for number in 0..200 {
-        let group = GroupId(pinion_shard::FIRST_DATA_GROUP.0 + number % GROUPS);
+        let group = GroupId(pinion_state::FIRST_DATA_GROUP.0 + number % GROUPS);
         node.submit(group, append(format!("large:{number}").as_bytes(), &[7; ROW_BYTES]));
         node.pass(1_000);
     }
@@ -316,7 +317,7 @@ fn amplifying(tag: &str, rows: u32) -> BatchBuf {
         let keys = [first.as_bytes(), name.as_bytes()];
         builder.push(&match number {
             0 => Command::SetRange { key: Key::new(first.as_bytes()), offset, value: b"x" },
-            _ => Command::Transfer { keys: pinion_shard::List::new(&keys), replace: true, remove: false },
+            _ => Command::Transfer { keys: pinion_state::List::new(&keys), replace: true, remove: false },
         });
         builder.push(&Command::Append { key: Key::new(first.as_bytes()), value: b"yz" });
     }
@@ -336,7 +337,7 @@ fn a_replay_leaves_room_for_the_next_group() {
     let mut node = start(None, 64 << 20);
     assert!(node.run_ready());
     let groups: Vec<_> =
-        (0..GROUPS).map(|n| pinion_shard::GroupId(pinion_shard::FIRST_DATA_GROUP.0 + n)).collect();
+        (0..GROUPS).map(|n| pinion_wal::GroupId(pinion_state::FIRST_DATA_GROUP.0 + n)).collect();
     for &group in &groups {
         node.submit(group, append(b"l", b"v"));
         assert!(node.run_idle());
@@ -358,7 +359,7 @@ fn a_replay_waits_for_its_own_flush_while_another_pauses() {
     let mut node = SimNode::start(SimDisk::new(1, Faults::default()), sim_options(64 << 20))
         .unwrap_or_else(|refused| panic!("{}", refused.1));
     assert!(node.run_ready());
-    let first = pinion_shard::FIRST_DATA_GROUP;
+    let first = pinion_state::FIRST_DATA_GROUP;
     let tag = |group| {
         let in_first = |tag: &&str| Key::new(tag.as_bytes()).slot().0 < 8192;
         ["a", "b"].into_iter().find(|tag| in_first(tag) == (group == first)).expect("one in each half")
@@ -394,7 +395,7 @@ fn one_entry_stays_within_the_budget() {
     let budget_bytes = 8 << 20;
     // Memtables grow by up to 2 MiB.
     let most_bytes = budget_bytes / 8 * 9 + (2 << 20) + ROW_BYTES;
-    let group = pinion_shard::FIRST_DATA_GROUP;
+    let group = pinion_state::FIRST_DATA_GROUP;
     let mut sim_options = options(budget_bytes);
     (sim_options.groups, sim_options.rows.memtable_bytes_seal) = (1, budget_bytes / 2);
     let mut images = Vec::new();

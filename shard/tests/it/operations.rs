@@ -1,21 +1,22 @@
 //! The encoding of operations. Logs contain these bytes, so they must never change.
 
-use pinion_shard::operation::blocking::{BLMPop, BLMove, BXRead, BXReadGroup, BZMPop};
-use pinion_shard::operation::bloom::{BloomAdd, Parameters};
-use pinion_shard::operation::exec::{Exec, Watched};
-use pinion_shard::operation::hash::{HDel, HGet, HIncrBy, HIncrByFloat, HRandField, HScan, HSet, HSetNx};
-use pinion_shard::operation::hyperloglog::{PfAdd, PfDebug, PfMerge};
-use pinion_shard::operation::json::{JsonArrInsert, JsonSet, Path, code};
-use pinion_shard::operation::keyspace::{Reap, Transfer};
-use pinion_shard::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTrim, Pop, Push};
-use pinion_shard::operation::payload::Restore;
-use pinion_shard::operation::reclaim::Reclaim;
-use pinion_shard::operation::record::{Range, ReadRecords, Step, WriteRecords};
-use pinion_shard::operation::sort::{Order, Pattern, SortStore};
-use pinion_shard::operation::stream::{Id, Position};
-use pinion_shard::operation::transaction::{Nothing, Pin};
-use pinion_shard::operation::{Encode, Operation, OperationBuf, Sequence};
-use pinion_shard::{Key, Keyspace, Timestamp};
+use pinion_lsm::Timestamp;
+use pinion_state::operation::blocking::{BLMPop, BLMove, BXRead, BXReadGroup, BZMPop};
+use pinion_state::operation::bloom::{BloomAdd, Parameters};
+use pinion_state::operation::exec::{Exec, Watched};
+use pinion_state::operation::hash::{HDel, HGet, HIncrBy, HIncrByFloat, HRandField, HScan, HSet, HSetNx};
+use pinion_state::operation::hyperloglog::{PfAdd, PfDebug, PfMerge};
+use pinion_state::operation::json::{JsonArrInsert, JsonSet, Path, code};
+use pinion_state::operation::keyspace::{Reap, Transfer};
+use pinion_state::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTrim, Pop, Push};
+use pinion_state::operation::payload::Restore;
+use pinion_state::operation::reclaim::Reclaim;
+use pinion_state::operation::record::{Range, ReadRecords, Step, WriteRecords};
+use pinion_state::operation::sort::{Order, Pattern, SortStore};
+use pinion_state::operation::stream::{Id, Position};
+use pinion_state::operation::transaction::{Nothing, Pin};
+use pinion_state::operation::{Encode, Operation, OperationBuf, Sequence};
+use pinion_state::{Key, Keyspace};
 
 fn samples() -> Vec<OperationBuf> {
     let (key, field, value) = (Key::new(b"k"), &b"f"[..], &b"v"[..]);

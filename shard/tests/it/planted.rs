@@ -1,9 +1,9 @@
 //! Bugs planted on purpose: the crash harness sees each of them, and the same seeds are clean without.
 
-use pinion_shard::cluster::{Plan, run as run_cluster};
-use pinion_shard::crash::{MemtableBytes, Workload, crash_moves, run};
-use pinion_shard::planted::{assert_caught, plant};
-use pinion_wal::disk::sim::Pattern;
+use pinion_io::planted::{assert_caught, plant};
+use pinion_shard_testkit::cluster::{Plan, run as run_cluster};
+use pinion_shard_testkit::crash::{MemtableBytes, Workload, crash_moves, run};
+use pinion_testkit::disk::Pattern;
 
 const SEED: u64 = 1;
 
@@ -12,19 +12,19 @@ fn workload(cores: &[u16]) -> Workload {
 }
 
 /// Whatever a broken promise looks like: an error of the harness, or an assertion within.
-fn is_caught(check: impl Fn() -> Result<pinion_shard::crash::Report, String>) -> bool {
+fn is_caught(check: impl Fn() -> Result<pinion_shard_testkit::crash::Report, String>) -> bool {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).map_or(true, |report| report.is_err())
 }
 
-fn crash() -> Result<pinion_shard::crash::Report, String> {
+fn crash() -> Result<pinion_shard_testkit::crash::Report, String> {
     run(&workload(&[1, 1]), SEED, &[Pattern::Nothing, Pattern::RandomHalf], 3)
 }
 
-fn crash_in_moves() -> Result<pinion_shard::crash::Report, String> {
+fn crash_in_moves() -> Result<pinion_shard_testkit::crash::Report, String> {
     crash_moves(&workload(&[1, 2]), MemtableBytes(1 << 20), SEED, &[Pattern::Nothing], 7)
 }
 
-fn caught_by(bug: &str, check: impl Fn() -> Result<pinion_shard::crash::Report, String>) {
+fn caught_by(bug: &str, check: impl Fn() -> Result<pinion_shard_testkit::crash::Report, String>) {
     plant("");
     if let Err(broken) = check() {
         panic!("not clean without a planted bug: {broken}");
@@ -68,7 +68,7 @@ fn rehome_forgets_entries_is_caught() {
 /// T3, D1, L1, L2, M2, M4, M6: clusters find each bug within 200 seeds, which are clean without it.
 #[test]
 fn bugs_between_nodes_are_caught() {
-    for bug in pinion_shard::cluster::PLANTED {
+    for bug in pinion_shard_testkit::cluster::PLANTED {
         plant(bug);
         let fails = |seed: &u64| {
             let plan = Plan::draw(*seed);

@@ -1,11 +1,11 @@
 //! The encoding of the stream operations. Logs contain these bytes, so they must never change.
 
-use pinion_shard::Key;
-use pinion_shard::operation::stream::{
+use pinion_state::Key;
+use pinion_state::operation::stream::{
     Claim, DeliveryTime, Id, Keep, NewId, Position, Trim, XAck, XAdd, XAutoClaim, XClaim, XDel, XGroupCreate,
     XGroupCreateConsumer, XGroupDelConsumer, XGroupDestroy, XGroupSetId, XReadGroup, XSetId, XSweep, XTrim,
 };
-use pinion_shard::operation::{Encode, Operation, Sequence};
+use pinion_state::operation::{Encode, Operation, Sequence};
 
 /// Expands a line of bytes. A number is one byte, `#n` is a `u64`, and a letter is a string of length 1.
 fn bytes(line: &str) -> Vec<u8> {

@@ -9,10 +9,10 @@ macro_rules! model {
     ($word:path) => {{
         use $word as word;
         let grant = |n: u64| word::Grant {
-            lease_end: pinion_wal::Mono(n),
+            lease_end: pinion_io::Mono(n),
             ceiling: pinion_lsm::Timestamp(n << 32),
             time_ms_max: n,
-            anchor: word::Anchor { mono: pinion_wal::Mono(n), unix_nanos: n, rate: word::Rate::Even },
+            anchor: word::Anchor { mono: pinion_io::Mono(n), unix_nanos: n, rate: word::Rate::Even },
         };
         let mut builder = loom::model::Builder::new();
         builder.preemption_bound = Some(3);
@@ -35,14 +35,14 @@ macro_rules! ranges {
         loom::model(|| {
             let word = loom::sync::Arc::new(word::Word::new());
             word.publish(word::Grant {
-                lease_end: pinion_wal::Mono(u64::MAX),
+                lease_end: pinion_io::Mono(u64::MAX),
                 ceiling: pinion_lsm::Timestamp(100),
                 time_ms_max: 0,
-                anchor: word::Anchor { mono: pinion_wal::Mono(0), unix_nanos: 0, rate: word::Rate::Even },
+                anchor: word::Anchor { mono: pinion_io::Mono(0), unix_nanos: 0, rate: word::Rate::Even },
             });
             let other = word.clone();
-            let taker = loom::thread::spawn(move || other.take(2, pinion_wal::Mono(0)).unwrap().base.0);
-            let mine = word.take(3, pinion_wal::Mono(0)).unwrap().base.0;
+            let taker = loom::thread::spawn(move || other.take(2, pinion_io::Mono(0)).unwrap().base.0);
+            let mine = word.take(3, pinion_io::Mono(0)).unwrap().base.0;
             let theirs = taker.join().unwrap();
             assert!(mine + 3 <= theirs || theirs + 2 <= mine, "{mine} and {theirs} overlap");
         });

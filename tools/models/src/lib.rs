@@ -18,5 +18,6 @@ mod product;
 mod set;
 
 // The files in `product` import these from the root of their crate.
-use pinion_state::{FIRST_DATA_GROUP, GroupId, Malformed, ReplyError, Timestamp, operation};
+use pinion_state::{Malformed, operation};
+use pinion_wal::GroupId;
 use product::encoding;

@@ -8,7 +8,8 @@ pub mod replica_state;
 
 use std::hash::{Hash, Hasher};
 
-use pinion_wal::{LogIndex, Mono};
+use pinion_io::Mono;
+use pinion_wal::LogIndex;
 
 impl Hash for records::Records {
     /// The id of an attempt determines the rest of its record.

@@ -9,12 +9,14 @@ use std::convert::Infallible;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use pinion_host::allocator::Allocator;
-use pinion_shard::catalog::Request;
-use pinion_shard::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
-use pinion_shard::{FIRST_DATA_GROUP, GroupId, Groups};
-use pinion_turn::sim::{Cluster, NodeOptions};
-use pinion_wal::disk::sim::Pattern;
+use pinion_runtime::allocator::Allocator;
+use pinion_server_testkit::{Cluster, NodeOptions};
+use pinion_shard::Groups;
+use pinion_state::FIRST_DATA_GROUP;
+use pinion_state::catalog::Request;
+use pinion_state::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
+use pinion_testkit::disk::Pattern;
+use pinion_wal::GroupId;
 
 const GROUPS_PER_NODE: usize = 4;
 

@@ -11,7 +11,7 @@ const ABOUT: &str = "Deterministic simulator for Pinion: a seed determines the w
 #[derive(Parser)]
 #[command(
     name = "pinion-sim",
-    version = pinion_host::config::version(),
+    version = pinion_config::version(),
     about = ABOUT
 )]
 pub struct Arguments {

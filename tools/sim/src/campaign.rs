@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pinion_shard::cluster::{self, Plan, Report};
+use pinion_shard_testkit::cluster::{self, Plan, Report};
 
 use super::nodes;
 

@@ -1,8 +1,8 @@
 //! A client connection to a simulated cluster, with a bound on the time to a reply.
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_turn::sim::ClusterClient;
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_protocol::resp::reply::Value;
+use pinion_server_testkit::ClusterClient;
 
 use super::patient::Patient;
 use crate::mirror::Requests;

@@ -7,8 +7,8 @@
 use std::fmt;
 
 use clap::Args;
-use pinion_wal::crash::{Plan, WORKLOADS};
-use pinion_wal::disk::sim::PATTERNS;
+use pinion_testkit::crash::{Plan, WORKLOADS};
+use pinion_testkit::disk::PATTERNS;
 
 /// How much to break, as flags.
 #[derive(Clone, Debug, Args)]
@@ -37,8 +37,8 @@ const STRIDE: u64 = 7;
 const BYTES_STRIDE: u64 = 97;
 
 /// Compactions take long, so fewer of their cases are tried in a round.
-fn sparse(workload: pinion_lsm::harness::Workload, stride: u64) -> u64 {
-    if workload == pinion_lsm::harness::Workload::Compact { 3 * stride } else { stride }
+fn sparse(workload: pinion_lsm_testkit::Workload, stride: u64) -> u64 {
+    if workload == pinion_lsm_testkit::Workload::Compact { 3 * stride } else { stride }
 }
 
 /// What was tried, by layer.
@@ -94,27 +94,27 @@ pub fn run(options: &Options) -> Result<String, String> {
     ))
 }
 
-fn log_plan(workload: pinion_wal::crash::Workload, seed: u64, every: u64) -> Plan {
+fn log_plan(workload: pinion_testkit::crash::Workload, seed: u64, every: u64) -> Plan {
     Plan { every, ..Plan::new(workload, seed, 1, LOG_STEPS) }
 }
 
-fn sound(report: &pinion_wal::crash::Report) -> Result<(), String> {
+fn sound(report: &pinion_testkit::crash::Report) -> Result<(), String> {
     report.failures.first().map_or(Ok(()), |failure| Err(format!("log: {failure}")))
 }
 
 fn crash_all(seed: u64, tally: &mut Tally) -> Result<(), String> {
     for workload in WORKLOADS {
-        let report = pinion_wal::crash::run(&log_plan(workload, seed, 1));
+        let report = pinion_testkit::crash::run(&log_plan(workload, seed, 1));
         sound(&report)?;
         tally.log += report.crashes;
     }
-    for workload in pinion_lsm::harness::WORKLOADS {
-        let report = pinion_lsm::harness::crash_points(workload, seed, sparse(workload, STRIDE));
+    for workload in pinion_lsm_testkit::WORKLOADS {
+        let report = pinion_lsm_testkit::crash_points(workload, seed, sparse(workload, STRIDE));
         report.failure.map_or(Ok(()), |failure| Err(format!("rows: {failure}")))?;
         tally.rows += report.cases;
     }
     for workload in node_workloads() {
-        let report = pinion_shard::crash::run(&workload, seed, &PATTERNS, 5 * STRIDE + seed % STRIDE);
+        let report = pinion_shard_testkit::crash::run(&workload, seed, &PATTERNS, 5 * STRIDE + seed % STRIDE);
         tally.groups += report.map_err(|failure| format!("groups: {failure}"))?.points;
     }
     Ok(())
@@ -124,18 +124,18 @@ fn fail_all(seed: u64, tally: &mut Tally) -> Result<(), String> {
     for for_ever in [false, true] {
         for workload in WORKLOADS {
             let plan = Plan { seeds: LOGS_TO_FAIL, ..log_plan(workload, seed * LOGS_TO_FAIL, 1) };
-            let report = pinion_wal::crash::fail_nth(&plan, for_ever);
+            let report = pinion_testkit::crash::fail_nth(&plan, for_ever);
             sound(&report)?;
             tally.log += report.injections;
         }
         for workload in node_workloads() {
             let report =
-                pinion_shard::crash::fail_each(&workload, seed, for_ever, 5 * STRIDE + seed % STRIDE);
+                pinion_shard_testkit::crash::fail_each(&workload, seed, for_ever, 5 * STRIDE + seed % STRIDE);
             tally.groups += report.map_err(|failure| format!("groups: {failure}"))?.failures;
         }
     }
-    for workload in pinion_lsm::harness::WORKLOADS {
-        let report = pinion_lsm::harness::failing_operations(workload, seed, sparse(workload, STRIDE));
+    for workload in pinion_lsm_testkit::WORKLOADS {
+        let report = pinion_lsm_testkit::failing_operations(workload, seed, sparse(workload, STRIDE));
         report.failure.map_or(Ok(()), |failure| Err(format!("rows: {failure}")))?;
         tally.rows += report.cases;
     }
@@ -144,12 +144,12 @@ fn fail_all(seed: u64, tally: &mut Tally) -> Result<(), String> {
 
 fn flip_all(seed: u64, tally: &mut Tally) -> Result<(), String> {
     for workload in WORKLOADS {
-        let report = pinion_wal::crash::flip(&log_plan(workload, seed, 3 * BYTES_STRIDE));
+        let report = pinion_testkit::crash::flip(&log_plan(workload, seed, 3 * BYTES_STRIDE));
         sound(&report)?;
         tally.log += report.injections;
     }
-    for workload in pinion_lsm::harness::WORKLOADS {
-        let report = pinion_lsm::harness::flipped_bytes(workload, seed, sparse(workload, BYTES_STRIDE));
+    for workload in pinion_lsm_testkit::WORKLOADS {
+        let report = pinion_lsm_testkit::flipped_bytes(workload, seed, sparse(workload, BYTES_STRIDE));
         report.failure.map_or(Ok(()), |failure| Err(format!("rows: {failure}")))?;
         tally.rows += report.cases;
     }
@@ -157,8 +157,8 @@ fn flip_all(seed: u64, tally: &mut Tally) -> Result<(), String> {
 }
 
 /// Nodes that keep, win and lose a core between their lives.
-fn node_workloads() -> Vec<pinion_shard::crash::Workload> {
-    let workload = |name, cores: &[u16], crash_in_recovery| pinion_shard::crash::Workload {
+fn node_workloads() -> Vec<pinion_shard_testkit::crash::Workload> {
+    let workload = |name, cores: &[u16], crash_in_recovery| pinion_shard_testkit::crash::Workload {
         name,
         cores: cores.to_vec(),
         groups: 3,

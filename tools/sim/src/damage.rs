@@ -1,8 +1,8 @@
 //! Damage while the node is down: a flipped bit, a block that stands where another should. In the end of every seed its
 //! disk is damaged, and what the node then says is compared with what it acknowledged: every value is right, or refused.
 
-use pinion_wal::disk::BLOCK_BYTES;
-use pinion_wal::disk::sim::{Faults, Image, SimDisk};
+use pinion_io::disk::BLOCK_BYTES;
+use pinion_testkit::disk::{Faults, Image, SimDisk};
 
 use super::life::Life;
 use super::{Opener, Opening, Run};

@@ -1,8 +1,8 @@
 //! What happens to a running node besides faults of single operations: its cores are paused, its wall clock jumps, its
 //! disk is full for a while.
 
-use pinion_host::host::Machine;
-use pinion_turn::sim::SimHost;
+use pinion_runtime::Machine;
+use pinion_server_testkit::SimHost;
 
 use super::Counts;
 use super::session::Moment;

@@ -1,7 +1,5 @@
 //! The simulator. It runs whole nodes in one thread on virtual time, injects faults, and checks the histories.
 //!
-//! This crate is internal, and has no stable API. Use `pinion-tools`, which re-exports the public items.
-//!
 //! Start with [`run`] for a single node, and with [`nodes`] or [`mixed`] for a cluster. One seed decides
 //! everything, so its event hash is the same in every process.
 //!
@@ -45,10 +43,10 @@ use disturb::{Disturbances, WallClock};
 use life::{Ending, Life};
 pub use load::workload_of;
 pub use node::RealNode;
-use pinion_host::host::Machine;
-use pinion_turn::sim::{SimHost, World};
-use pinion_wal::crypto::{KeyRing, Keys};
-use pinion_wal::disk::sim::{Faults, PATTERNS, SimDisk};
+use pinion_io::crypto::{KeyRing, Keys};
+use pinion_runtime::Machine;
+use pinion_server_testkit::{SimHost, World};
+use pinion_testkit::disk::{Faults, PATTERNS, SimDisk};
 pub use reshape::{changes_ranges, runs_scheduler};
 use session::{Histories, Mix, Session};
 pub use timeouts::changes_election_timeout;

@@ -1,10 +1,9 @@
 //! One life of a node: checked, loaded, ended.
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_host::Exit;
-use pinion_host::host::Machine;
-use pinion_turn::sim::{ClientId, SimHost};
-use pinion_wal::disk::sim::SimDisk;
+use pinion_protocol::resp::reply::Value;
+use pinion_runtime::{Exit, Machine};
+use pinion_server_testkit::{ClientId, SimHost};
+use pinion_testkit::disk::SimDisk;
 
 use super::disturb::{Schedule, WallClock};
 use super::linear::{self, Act, Operation};

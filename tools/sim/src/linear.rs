@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn zones_agree_with_trying_every_order() {
-        let seed = pinion_wal::seeds::seed(1);
+        let seed = pinion_testkit::seeds::seed(1);
         let mut rng = fastrand::Rng::with_seed(seed);
         let (mut sound, mut unsound) = (0, 0);
         for round in 0..20_000 {

@@ -8,8 +8,8 @@
 
 use std::fmt;
 
-use pinion_shard::cluster::Report;
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_shard_testkit::cluster::Report;
 
 use super::connection::{Connection, Polled};
 use super::patient::Patient;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hasher;
 
-use pinion_command::protocol::resp::reply::Value;
+use pinion_protocol::resp::reply::Value;
 
 use super::model::{Broken, describe};
 use crate::session::command;

@@ -3,21 +3,21 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use pinion_host::host::{Machine, Now};
-use pinion_host::{Inbox, Outbox};
+use pinion_io::Mono;
+use pinion_io::crypto::Keys;
+use pinion_io::disk::{Disk, run_until};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
+use pinion_runtime::{Inbox, Machine, Outbox};
+use pinion_server::turn::{Core, Settings};
+use pinion_server_testkit::{NodeOptions, SimHost, SimTicks, World};
 use pinion_shard::clock::Word;
-use pinion_shard::layout::{self, Founding, Wanted};
-use pinion_shard::members::Register;
-use pinion_shard::rehome::rehome;
-use pinion_shard::{ClusterId, CoreId, Groups, Layout, NodeId, Setup};
-use pinion_turn::sim::{NodeOptions, SimHost, SimTicks, World};
-use pinion_turn::turn::{Core, Settings};
-use pinion_wal::Mono;
-use pinion_wal::crypto::Keys;
-use pinion_wal::disk::sim::SimDisk;
-use pinion_wal::disk::{Disk, run_until};
-use pinion_wal::task::Tasks;
+use pinion_shard::directory::rehome::rehome;
+use pinion_shard::register::Register;
+use pinion_shard::{Groups, Setup};
+use pinion_state::layout::{self, Founding, Wanted};
+use pinion_state::{ClusterId, CoreId, Layout, NodeId, Now};
+use pinion_testkit::disk::SimDisk;
 
 use super::{Opener, Opening};
 
@@ -154,7 +154,7 @@ fn open_cores(
             seed: options.seed ^ u64::from(core.0) << 32,
             options: options.shard.clone(),
         };
-        let now = pinion_shard::Now { mono: sim.clock(), wall_ms: options.world.wall_at(sim.clock()) };
+        let now = pinion_state::Now { mono: sim.clock(), wall_ms: options.world.wall_at(sim.clock()) };
         let opened = run_until(disk, sim, Some(&mut tasks), Groups::open(setup, now)).map_err(stalled)?;
         let groups = opened.map_err(|e| e.to_string())?;
         let settings = Rc::new(Settings { core, ..settings.clone() });

@@ -12,14 +12,14 @@
 //! merged and moved meanwhile, and in a fifth of those the election timeout changes. In one of five, replicas serve the reads of all clients, and half
 //! of these clusters have a read replica.
 
-use pinion_command::command::ReadMode;
-use pinion_command::protocol::resp::reply::Value;
-use pinion_shard::Timestamp;
-use pinion_shard::cluster::{Disturber, Plan, Report, Size, agree, are_silent, replication_factor};
-use pinion_shard::limits::{CLOCK_DRIFT_PERCENT_MAX, MEMBERS_MAX};
-use pinion_shard::placement::VoterSet;
-use pinion_turn::sim::{Cluster, ClusterClient, NodeOptions};
-use pinion_wal::Mono;
+use pinion_command::ReadMode;
+use pinion_io::Mono;
+use pinion_lsm::Timestamp;
+use pinion_protocol::resp::reply::Value;
+use pinion_server_testkit::{Cluster, ClusterClient, NodeOptions};
+use pinion_shard_testkit::cluster::{Disturber, Plan, Report, Size, agree, are_silent, replication_factor};
+use pinion_state::limits::{CLOCK_DRIFT_PERCENT_MAX, MEMBERS_MAX};
+use pinion_state::placement::VoterSet;
 
 use super::Counts;
 use super::connection::{ANSWER_MS_MAX, Connection, Polled, parse};
@@ -31,8 +31,7 @@ use super::session::{number_of, shared_key};
 use super::timeouts::{TimeoutChanger, changes_election_timeout};
 use super::watch::Watch;
 use super::workload::Kind;
-use crate::mirror;
-use crate::mirror::Requests;
+use crate::mirror::{self, Requests};
 
 /// Keys of each kind.
 const KEYS: usize = 4;

@@ -1,12 +1,14 @@
-//! What the faults of a [`Plan`](pinion_shard::cluster::Plan) do to a cluster of whole nodes.
+//! What the faults of a [`Plan`](pinion_shard_testkit::cluster::Plan) do to a cluster of whole nodes.
 
 use std::ops::Range;
 
-use pinion_shard::cluster::{Change, Fault, KEEPER, Subject, Trouble};
-use pinion_shard::{CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, Groups};
-use pinion_turn::sim::Cluster;
-use pinion_wal::Mono;
-use pinion_wal::disk::sim::{Faults, Pattern};
+use pinion_io::Mono;
+use pinion_server_testkit::Cluster;
+use pinion_shard::Groups;
+use pinion_shard_testkit::cluster::{Change, Fault, KEEPER, Subject, Trouble};
+use pinion_state::{CLOCK_GROUP, FIRST_DATA_GROUP};
+use pinion_testkit::disk::{Faults, Pattern};
+use pinion_wal::GroupId;
 
 /// A cluster, and when its faults end.
 pub(super) struct Patient {

@@ -6,14 +6,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pinion_shard::catalog::{Catalog, Phase, Request, Voters};
-use pinion_shard::cluster::{Fault, Subject};
-use pinion_shard::limits::REPLICATION_FACTOR;
-use pinion_shard::scheduler::Kind;
-use pinion_shard::{GroupId, Groups, SLOT_COUNT};
-use pinion_turn::sim::Cluster;
-use pinion_wal::Mono;
-use pinion_wal::disk::sim::PATTERNS;
+use pinion_io::Mono;
+use pinion_server_testkit::Cluster;
+use pinion_shard::Groups;
+use pinion_shard_testkit::cluster::{Fault, Subject};
+use pinion_state::SLOT_COUNT;
+use pinion_state::catalog::settings::Kind;
+use pinion_state::catalog::{Catalog, Phase, Request};
+use pinion_state::limits::REPLICATION_FACTOR;
+use pinion_state::membership::Voters;
+use pinion_testkit::disk::PATTERNS;
+use pinion_wal::GroupId;
 
 use super::patient::Patient;
 use super::{Counts, broken};

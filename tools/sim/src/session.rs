@@ -5,12 +5,11 @@
 
 use std::collections::VecDeque;
 
-use pinion_command::protocol::resp::reply::Value;
+use pinion_protocol::resp::reply::Value;
 
 use super::disturb::PAUSE_MS_MAX;
 use super::linear::{Act, Increment, Operation};
-use crate::mirror;
-use crate::mirror::RegisterKey;
+use crate::mirror::{self, RegisterKey};
 use crate::model::{Broken, Register, State, describe};
 
 /// Keys of a client of its own. They share a slot, so that one command may write several.

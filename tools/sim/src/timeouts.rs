@@ -1,9 +1,9 @@
 //! Raises and lowers the election timeout while faults happen, so that nodes work with different values.
 
-use pinion_shard::catalog::Request;
-use pinion_shard::scheduler::Setting;
-use pinion_turn::sim::Cluster;
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_server_testkit::Cluster;
+use pinion_state::catalog::Request;
+use pinion_state::catalog::settings::Setting;
 
 use super::{Counts, changes_ranges};
 

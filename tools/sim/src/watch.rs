@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use pinion_io::Mono;
+use pinion_server_testkit::Cluster;
 use pinion_shard::Groups;
-use pinion_shard::cluster::{Judge, Nodes};
-use pinion_turn::sim::Cluster;
-use pinion_wal::Mono;
+use pinion_shard_testkit::cluster::{Judge, Nodes};
 
 /// Behind one of so many turns the groups of its core are read at a new timestamp.
 const TURNS_PER_READ: u64 = 101;

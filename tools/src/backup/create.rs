@@ -160,7 +160,7 @@ impl<'a> Backup<'a> {
     fn reread_keys(&mut self) -> Result<bool, String> {
         let path = self.target.access.encryption_key_file.as_deref().filter(|path| path.is_file());
         let (Some(path), Some(keys)) = (path, &mut self.repository.keys) else { return Ok(false) };
-        let old = std::mem::replace(keys, pinion_core::node::key_file::read(path)?);
+        let old = std::mem::replace(keys, pinion_node::key_file::read(path)?);
         Ok(old.current() != keys.current() || !old.ids().all(|id| keys.has(id)))
     }
 

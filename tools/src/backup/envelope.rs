@@ -2,8 +2,8 @@
 //!
 //! Checksums and the authentication tag cover the object's name, so a misplaced object is refused.
 
-use pinion_shard::members::Level;
-use pinion_wal::crypto::{KeyError, KeyId, KeyRing, WRAPPED_KEY_BYTES, WrappedKey, nonce};
+use pinion_io::crypto::{KeyError, KeyId, KeyRing, WRAPPED_KEY_BYTES, WrappedKey, nonce};
+use pinion_state::members::Level;
 
 const MAGIC: &[u8; 8] = b"PINIONBK";
 const FLAG_ENCRYPTED: u16 = 1;

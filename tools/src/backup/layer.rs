@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_shard::snapshot::{Change, locate};
+use pinion_state::snapshot::{Change, locate};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::client::Value;
+use pinion_protocol::resp::reply::Value;
+
 use crate::cluster::survey::read_page;
 use crate::login::Login;
 use crate::migrate::connection::{Connection, Endpoint, back_off, error_code, is_temporary};

@@ -10,8 +10,8 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use pinion_gateway::blobs::format::{DIRECTORY, kept_by, path_of};
-use pinion_shard::snapshot::{Change, locate};
-use pinion_shard::{SYSTEM_DATABASE, decode_element};
+use pinion_state::snapshot::{Change, locate};
+use pinion_state::{SYSTEM_DATABASE, decode_element};
 
 /// The id of the blob whose record has this row key.
 pub(super) fn blob_of(row: &[u8]) -> Option<u128> {

@@ -7,10 +7,10 @@
 //! | all objects of a chain are encrypted, or none | plaintext cannot be slipped into an encrypted backup |
 
 use chrono::{DateTime, NaiveDateTime};
-use pinion_shard::Timestamp;
-use pinion_shard::members::Level;
-use pinion_shard::snapshot::Cut;
-use pinion_wal::crypto::{KeyId, KeyRing};
+use pinion_io::crypto::{KeyId, KeyRing};
+use pinion_lsm::Timestamp;
+use pinion_state::members::Level;
+use pinion_state::snapshot::Cut;
 use serde::{Deserialize, Serialize};
 
 use super::envelope::{self, Opened};

@@ -6,13 +6,13 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use pinion_core::node::{Directory, LOCK_FILE};
-use pinion_shard::layout::{DATA_GROUPS_PER_CORE, Founding};
-use pinion_shard::limits::{DATA_GROUPS_MAX, MEMBERS_MAX, REPLICATION_FACTOR};
-use pinion_shard::recovery::{MARKER, Restore};
-use pinion_shard::{ClusterId, NodeId};
-use pinion_wal::crypto::Keys;
-use pinion_wal::disk::direct::DirectDisk;
+use pinion_io::crypto::Keys;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_node::{Directory, LOCK_FILE};
+use pinion_shard::directory::recovery::Restore;
+use pinion_state::layout::{DATA_GROUPS_PER_CORE, Founding, MARKER};
+use pinion_state::limits::{DATA_GROUPS_MAX, MEMBERS_MAX, REPLICATION_FACTOR};
+use pinion_state::{ClusterId, NodeId};
 
 use super::repository::{Name, Repository};
 use super::{Access, objects, parse_time, random, size};
@@ -71,7 +71,7 @@ fn interrupted(dir: &Path) -> Result<Option<(Name, u32)>, String> {
         }
     }
     let has = |name: &str| names.iter().any(|other| other == name);
-    if has(MARKER) && !has(pinion_shard::layout::FILE) {
+    if has(MARKER) && !has(pinion_state::layout::FILE) {
         let marker =
             std::fs::read(dir.join(MARKER)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let marker = marker.filter(|(_, groups)| (1..=DATA_GROUPS_MAX).contains(groups));
@@ -102,7 +102,7 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     let repository = options.access.open(&options.from, false)?;
     let (chosen, begun) = (choose(&repository, options.at)?, interrupted(dir)?);
     let default_groups =
-        (DATA_GROUPS_PER_CORE * pinion_core::pin::available().len() as u32).clamp(1, DATA_GROUPS_MAX);
+        (DATA_GROUPS_PER_CORE * pinion_runtime::pin::available().len() as u32).clamp(1, DATA_GROUPS_MAX);
     // An archive may have added points since the interruption.
     let (name, groups) =
         begun.clone().unwrap_or_else(|| (chosen.clone(), options.groups.unwrap_or(default_groups)));
@@ -140,7 +140,7 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     let data_key = || random().expect("the kernel has just given random bytes");
     let keys = repository.keys.clone().map(|ring| Keys::new(ring, data_key));
     let volumes =
-        pinion_core::node::volumes::open(dir, &options.table_dirs, &[]).map_err(|why| stopped(&why))?.volumes;
+        pinion_node::volumes::open(dir, &options.table_dirs, &[]).map_err(|why| stopped(&why))?.volumes;
     let table_dirs = Vec::from_iter(volumes.tables().iter().map(|volume| volume.path.as_str())).join(",");
     let (mut disk, settings) = (
         DirectDisk::new(dir).map_err(|error| stopped(&error))?.with_volumes(volumes),

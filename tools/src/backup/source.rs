@@ -7,13 +7,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use pinion_gateway::blobs::format::{chunks, file_bytes_of, is_intact};
-use pinion_shard::Timestamp;
-use pinion_shard::members::Level;
-use pinion_shard::snapshot::{Cut, Page};
+use pinion_lsm::Timestamp;
+use pinion_protocol::resp::reply::Value;
+use pinion_state::members::Level;
+use pinion_state::snapshot::{Cut, Page};
 
 use super::nodes::{Nodes, field_of};
 use super::objects::{blob_of, chunk_row};
-use crate::client::Value;
 use crate::migrate::connection::{elements, error_code, strings};
 use crate::migrate::progress;
 

@@ -32,7 +32,7 @@ pub(super) struct Store {
 
 fn open_bucket(bucket: &str, endpoint: Option<&str>) -> Result<Box<dyn ObjectStore>, String> {
     // Only the first call in a process installs it.
-    let _ = std::sync::Arc::unwrap_or_clone(pinion_core::host::tls::provider()).install_default();
+    let _ = std::sync::Arc::unwrap_or_clone(pinion_protocol::tls::provider()).install_default();
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let endpoint = endpoint
         .map(str::to_owned)

@@ -3,10 +3,11 @@
 //! A node only forwards a request to the catalog's leader, so the request can be lost. It names the
 //! version of the catalog that it was made for. The tool repeats it until the catalog shows its effect.
 
-use pinion_shard::catalog::{Catalog, Request};
+use pinion_protocol::resp::reply::Value;
+use pinion_state::catalog::{Catalog, Request};
 
 use super::survey::{Contact, within};
-use crate::client::{Client, Value};
+use crate::client::Client;
 
 /// How long the tool waits for a leader, or for a node that has stopped answering.
 pub const WAIT_SECONDS: u64 = 30;

@@ -4,8 +4,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use pinion_core::signal::{Asked, StopSignals};
-use pinion_shard::FIRST_DATA_GROUP;
+use pinion_node::signal::{Asked, StopSignals};
+use pinion_state::FIRST_DATA_GROUP;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::nodes::Options;

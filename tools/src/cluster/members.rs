@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Id};
-use pinion_core::config::Endpoint;
-use pinion_core::host::tls::{NodeFiles, NodeIdentity};
-use pinion_core::node::{members_at, remove_member_at};
-use pinion_core::peers::card::member_id;
-use pinion_shard::limits::REPLICATION_FACTOR;
+use pinion_node::{members_at, remove_member_at};
+use pinion_protocol::card::member_id;
+use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::tls::{NodeFiles, NodeIdentity};
+use pinion_state::limits::REPLICATION_FACTOR;
 
 /// Whom to ask.
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ impl Options {
             key: self.nodes_tls_key_file.clone(),
             ca: self.nodes_tls_ca_cert_file.clone(),
         };
-        let load = || NodeIdentity::load(&files, None, &pinion_core::host::text_file::read_pem);
+        let load = || NodeIdentity::load(&files, None, &pinion_runtime::text_file::read_pem);
         files.are_given().then(load).transpose().map_err(|error| error.to_string())
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use pinion_core::node::look_at_hardware;
+use pinion_node::look_at_hardware;
 
 use crate::process::{Server, sibling_program};
 

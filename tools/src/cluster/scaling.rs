@@ -11,18 +11,19 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use load::Load;
 use pinion_bench::text::say;
-use pinion_shard::limits::REPLICATION_FACTOR;
 use pinion_shard::scheduler::{Health, Outlook};
+use pinion_state::limits::REPLICATION_FACTOR;
+use timeline::{Timeline, spread};
 
 use super::scheduler::{self, SettingsOptions};
-use super::site::Site;
 use super::survey::{Contact, Survey};
-use super::{nodes, upkeep, workloads};
+use super::{nodes, upkeep};
+use crate::faults::site::Site;
+use crate::faults::workloads;
 use crate::login::Login;
 use crate::process::Running;
-use load::Load;
-use timeline::{Timeline, spread};
 
 const NODES: u16 = 5;
 /// The defaults suit ranges of a gibibyte and failures of minutes. These suit a run of two minutes.

@@ -4,11 +4,12 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use pinion_bench::text::say;
-use pinion_core::config::parse_size;
-use pinion_core::info::human;
-use pinion_shard::CATALOG_GROUP;
-use pinion_shard::catalog::{Catalog, Request};
-use pinion_shard::scheduler::{Health, Intent, NodeOutlook, Outlook, Setting, Unit, all_settings};
+use pinion_config::parse_size;
+use pinion_server::admin::info::human;
+use pinion_shard::scheduler::{Health, Intent, NodeOutlook, Outlook, all_settings};
+use pinion_state::CATALOG_GROUP;
+use pinion_state::catalog::settings::{Setting, Unit};
+use pinion_state::catalog::{Catalog, Request};
 
 use super::survey::{Contact, within};
 use super::{catalog, upkeep};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use clap::Args;
-use pinion_core::info::human;
+use pinion_server::admin::info::human;
 use pinion_shard::ReplicaStatus;
 use serde_json::json;
 

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use pinion_core::peers::card::member_id;
-use pinion_core::turn::replicas::{CoreStatus, NodeStatus};
+use pinion_protocol::card::member_id;
+use pinion_protocol::resp::reply::Value;
+use pinion_server::admin::replicas::{CoreStatus, NodeStatus};
 use pinion_shard::ReplicaStatus;
-use pinion_shard::limits::REPLICATION_FACTOR;
+use pinion_state::limits::REPLICATION_FACTOR;
 use serde::Serialize;
 
-use crate::client::Value;
 use crate::login::Login;
 
 /// Who waits for something looks so often.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pinion_core::node::OPEN_FILES_MIN;
+use pinion_node::OPEN_FILES_MIN;
 
 use super::facts::{Facts, Limit, Quota, Ring};
 

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use pinion_core::host::linux::missing_operations;
-use pinion_core::node::look_at_resources;
-use pinion_wal::disk::AlignedBuf;
+use pinion_io::disk::AlignedBuf;
+use pinion_node::look_at_resources;
+use pinion_runtime::linux::missing_operations;
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Resource, getrlimit};
 

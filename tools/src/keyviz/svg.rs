@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use pinion_shard::SLOT_COUNT;
+use pinion_state::SLOT_COUNT;
 
 use super::{COLUMNS, Heat, Scale, rate_text};
 

@@ -163,19 +163,19 @@ impl Interval {
     /// What the ways to followers and their disks took, if this node leads any.
     #[must_use]
     pub fn followers(&self) -> Vec<Line> {
-        self.family("follower", &pinion_core::series::FOLLOWER_PARTS)
+        self.family("follower", &pinion_metrics::series::FOLLOWER_PARTS)
     }
 
     /// How long transactions across groups waited in each step, if there were any.
     #[must_use]
     pub fn transactions(&self) -> Vec<Line> {
-        self.family("transaction", &pinion_core::series::TRANSACTION_STAGES)
+        self.family("transaction", &pinion_metrics::series::TRANSACTION_STAGES)
     }
 
     /// How long requests waited before their first stage and after their last one.
     #[must_use]
     pub fn socket_waits(&self) -> Vec<Line> {
-        self.family("socket", &pinion_core::series::SOCKET_WAITS)
+        self.family("socket", &pinion_metrics::series::SOCKET_WAITS)
     }
 
     fn family(&self, family: &str, names: &[&str]) -> Vec<Line> {

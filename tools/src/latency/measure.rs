@@ -7,10 +7,12 @@
 
 use std::time::Instant;
 
+use pinion_protocol::resp::reply::Value;
+
 use super::interval::{Interval, STAGES};
 use super::sample::{Durations, Sample};
 use super::text::{columns, duration, titles};
-use crate::client::{Client, Value};
+use crate::client::Client;
 
 /// Keys that are written in turn, and removed at the end.
 const KEYS: u32 = 64;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::{Client, Value};
+use pinion_protocol::resp::reply::Value;
+
+use crate::client::Client;
 
 /// Durations under one name, in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

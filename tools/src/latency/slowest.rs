@@ -1,6 +1,8 @@
 //! The slowest requests that a server keeps, each with its stages.
 
-use crate::client::{Client, Value};
+use pinion_protocol::resp::reply::Value;
+
+use crate::client::Client;
 
 /// The slowest requests that the server keeps, slowest first, each with the stages that took any time.
 ///

@@ -8,16 +8,15 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use hdrhistogram::serialization::{Deserializer, V2DeflateSerializer};
-use pinion_core::host::sim::{ClientId, Node, NodeOptions};
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};
+use pinion_io::disk::OpKind;
+use pinion_protocol::resp::reply::Value;
+use pinion_server_testkit::{ClientId, Node, NodeOptions};
+use pinion_testkit::disk::{Fault, Faults, Rule, SimDisk};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
 use super::interval::{Interval, STAGES};
 use super::sample::{CoreSample, Durations, Sample, Untaken};
-use crate::client::Value;
-
 use super::{hlog, report, text, view};
 
 fn durations(values: &[(u64, u64)]) -> Durations {

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use pinion_shard::operation::{Operation, Piece};
-use pinion_shard::{Batch, Command, Control, Key, Kind, batches};
+use pinion_state::operation::{Operation, Piece};
+use pinion_state::{Batch, Command, Control, Key, Kind, batches};
 use serde_json::{Value, json};
 
 /// Of a value as much is shown, unless all of it is asked for.
@@ -108,7 +108,7 @@ fn command(command: &Command<'_>, whole: bool) -> Shown {
             shown(name, &[*key], &[], format!("offset {offset}, bit {}", u8::from(*bit)), whole)
         }
         Command::BitField { key, fields } => {
-            let operations: Vec<_> = pinion_shard::field_operations(fields).collect();
+            let operations: Vec<_> = pinion_state::field_operations(fields).collect();
             shown(name, &[*key], &[], cut_debug(&format!("{operations:?}"), whole), whole)
         }
         Command::IncrByFloat { key, delta } => {

@@ -3,16 +3,14 @@
 
 use std::path::PathBuf;
 
-use pinion_shard::{
-    BatchBuilder, CoreId, Expire, GroupId, Key, Kind, List, LogIndex, NodeId, Origin, SetWhen, Term,
-};
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::{Disk, block_on};
-use pinion_wal::{EntryRef, HardState, Wal};
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::{Disk, block_on};
+use pinion_state::{BatchBuilder, CoreId, Expire, Key, Kind, List, NodeId, Origin, SetWhen};
+use pinion_wal::{EntryRef, GroupId, HardState, LogIndex, Term, Wal};
 
 use super::*;
 
-fn batch(commands: &[pinion_shard::Command<'_>]) -> Vec<u8> {
+fn batch(commands: &[pinion_state::Command<'_>]) -> Vec<u8> {
     let mut builder = BatchBuilder::default();
     for command in commands {
         builder.push(command);
@@ -23,14 +21,14 @@ fn batch(commands: &[pinion_shard::Command<'_>]) -> Vec<u8> {
 fn set(number: u64, value: &[u8]) -> Vec<u8> {
     let key = format!("key {number}");
     batch(&[
-        pinion_shard::Command::Set {
+        pinion_state::Command::Set {
             key: Key::new(key.as_bytes()),
             value,
             when: SetWhen::Always,
             expire: Expire::Clear,
             get: false,
         },
-        pinion_shard::Command::Del { keys: List::new(&[b"gone"]) },
+        pinion_state::Command::Del { keys: List::new(&[b"gone"]) },
     ])
 }
 
@@ -77,7 +75,7 @@ fn dump(path: &std::path::Path, change: impl FnOnce(&mut Dump)) -> String {
 #[test]
 fn steps_of_hand_overs_are_shown_as_json() {
     let mut builder = BatchBuilder::default();
-    builder.push_control(&pinion_shard::Control::HandOver { step: br#"{"Adopt":{"job":2,"state":[1,0]}}"# });
+    builder.push_control(&pinion_state::Control::HandOver { step: br#"{"Adopt":{"job":2,"state":[1,0]}}"# });
     let data = builder.finish(Kind::Control, Origin::default()).into_bytes();
     let batches = entry::open(&data, false).expect("it is a batch");
     assert_eq!(batches[0].1[0].text(), r#"HandOver ({"Adopt":{"job":2}})"#);

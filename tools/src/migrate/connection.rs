@@ -11,14 +11,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pinion_bench::tls::Dialer;
-use pinion_command::protocol::resp::reply::Framer;
-use pinion_core::resp::Protocol;
+use pinion_protocol::resp::Protocol;
+use pinion_protocol::resp::reply::{Framer, Value};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustls::StreamOwned;
 
 use super::text;
-use crate::client::Value;
 use crate::login::Login;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -97,7 +96,7 @@ impl Endpoint {
     /// Connects without logging in.
     pub fn connect_anonymously(&self) -> Result<Connection, String> {
         let (stream, socket) = self.dial().map_err(|error| {
-            let why = pinion_core::host::tls::describe_io(&error);
+            let why = pinion_protocol::tls::describe_io(&error);
             let why = why.unwrap_or_else(|| format!("{error}. Check that the server is running there"));
             format!("cannot connect to {}: {why}", self.address)
         })?;
@@ -333,7 +332,7 @@ impl Connection {
     }
 
     fn failed(&self, error: &io::Error) -> String {
-        let why = pinion_core::host::tls::describe_io(error).unwrap_or_else(|| match error.kind() {
+        let why = pinion_protocol::tls::describe_io(error).unwrap_or_else(|| match error.kind() {
             io::ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
             io::ErrorKind::WouldBlock => format!("no response for {} seconds", TIMEOUT.as_secs()),
             _ => error.to_string(),

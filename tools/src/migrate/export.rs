@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use pinion_shard::rdb::{self, crc64, module};
+use pinion_state::rdb::{self, crc64, module};
 
 use super::rdb_file::{HEADER_BYTES, opcode};
 use super::{EverySecond, NewServer, Problems, progress, snapshot};

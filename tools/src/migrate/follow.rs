@@ -13,7 +13,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use pinion_shard::limits::VALUE_BYTES_MAX;
+use pinion_protocol::resp::reply::Value;
+use pinion_state::limits::VALUE_BYTES_MAX;
 use position::{Position, PositionFile};
 use stale::Stale;
 
@@ -24,7 +25,6 @@ use super::write::{BATCH_BYTES, BATCH_COMMANDS, replay, transact};
 use super::{
     Command, EverySecond, Key, command, deadline, destination, handover, is, now_ms, parse, progress, text,
 };
-use crate::client::Value;
 
 /// About 1,100 years.
 const POSTPONE_MS: u64 = 1 << 45;

@@ -10,9 +10,10 @@
 
 use std::time::{Duration, Instant};
 
+use pinion_protocol::resp::reply::Value;
+
 use super::connection::Connection;
 use super::{Command, now_ms, parse};
-use crate::client::Value;
 
 /// The name of an import's connection is this prefix and its state.
 const NAME_PREFIX: &str = "pinionctl-import:";

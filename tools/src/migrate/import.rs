@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use memmap2::Mmap;
+use pinion_protocol::resp::reply::Value;
 
 use super::connection::Connection;
 use super::rdb_file::{Reader, Record};
@@ -15,7 +16,6 @@ use super::write::{BATCH_BYTES, BATCH_COMMANDS, store};
 use super::{
     EverySecond, NewServer, OldLogin, Problems, follow, handover, keyspace, now_ms, progress, quoted,
 };
-use crate::client::Value;
 
 /// The flags of `pinionctl import`.
 #[derive(Args)]

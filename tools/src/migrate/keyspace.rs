@@ -1,13 +1,13 @@
 //! Reads the databases, keys, values and function libraries of a running server.
 
-use pinion_shard::rdb::{self, kind, module};
+use pinion_protocol::resp::reply::Value;
+use pinion_state::rdb::{self, kind, module};
 
 use super::connection::{Connection, Endpoint, elements, error_code, is_temporary, strings};
 use super::rdb_file::opcode;
 use super::value::{FOOTER_BYTES, Stored, take_string};
 use super::write::{Entry, transact};
 use super::{Key, command, now_ms, parse, text};
-use crate::client::Value;
 
 /// The keys in a page of SCAN.
 const PAGE_KEYS: &[u8] = b"256";

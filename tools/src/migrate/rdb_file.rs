@@ -5,9 +5,8 @@
 
 use std::borrow::Cow;
 
-use pinion_shard::limits::{FIELD_BYTES_MAX, KEY_BYTES_MAX, STREAM_ENTRY_BYTES_MAX, VALUE_BYTES_MAX};
-use pinion_shard::operation::json;
-use pinion_shard::rdb::{self, Format, Item, crc64, kind, module};
+use pinion_state::limits::{FIELD_BYTES_MAX, KEY_BYTES_MAX, STREAM_ENTRY_BYTES_MAX, VALUE_BYTES_MAX};
+use pinion_state::rdb::{self, Format, Item, crc64, kind, module};
 
 use super::value::{Stop, Stored, take_string, visit};
 use super::{Key, parse};
@@ -182,9 +181,11 @@ impl<'a> Reader<'a> {
             .map(|()| excess.map(str::to_owned)),
             (module::KIND, _) => {
                 self.skip_module().map(|name| match module::decode(&self.file[start..self.offset()]) {
-                    Some(module::Value::Json(text)) => json::canonical(&text).is_err().then(|| {
-                        "JSON document that is invalid, above 4 MiB or deeper than 128 levels".to_owned()
-                    }),
+                    Some(module::Value::Json(text)) => {
+                        pinion_state::operation::json::canonical(&text).is_err().then(|| {
+                            "JSON document that is invalid, above 4 MiB or deeper than 128 levels".to_owned()
+                        })
+                    }
                     Some(module::Value::Bloom(_)) => None,
                     None => Some(format!("module type {name}")),
                 })

@@ -7,14 +7,15 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 
+use pinion_io::Ticks;
+use pinion_io::disk::{Disk, run_until};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine, Tree, TreeId};
-use pinion_shard::rdb::{self, kind};
-use pinion_shard::snapshot::{LiveKey, Page, locate};
-use pinion_shard::{Keyspace, Row, RowKind, SYSTEM_DATABASE};
-use pinion_wal::Ticks;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::disk::{Disk, run_until};
-use pinion_wal::task::Tasks;
+use pinion_state::encoding::released::Row;
+use pinion_state::rdb::{self, kind};
+use pinion_state::snapshot::{LiveKey, Page, locate};
+use pinion_state::{Keyspace, RowKind, SYSTEM_DATABASE};
+use pinion_testkit::disk::{Faults, SimDisk};
 
 use super::Key;
 use super::value::Stored;
@@ -142,7 +143,7 @@ pub fn keys(
 /// The source code of all function libraries.
 pub fn libraries(source: &mut Source, snapshot: &Snapshot) -> Result<Vec<Vec<u8>>, Failure> {
     let keyspace = Keyspace::of_database(SYSTEM_DATABASE);
-    let row_key = pinion_shard::Key::new(pinion_script::LIBRARIES).row(keyspace, RowKind::Metadata);
+    let row_key = pinion_state::Key::new(pinion_script::LIBRARIES).row(keyspace, RowKind::Metadata);
     let only = row_key.to_vec()..[row_key.as_bytes(), &[0]].concat();
     let Some((_, cell)) = Cursor::new(snapshot, keyspace).next_in(source, &only)? else {
         return Ok(Vec::new());

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::task::{Context, Poll, Waker};
 
-use pinion_shard::ValueType;
-use pinion_shard::rdb::{self, Format, Item, Sink, Text, crc64, kind, lzf, module};
+use pinion_state::ValueType;
+use pinion_state::rdb::{self, Format, Item, Sink, Text, crc64, kind, lzf, module};
 
 /// The bytes of a DUMP payload after its value: the version and the checksum.
 pub const FOOTER_BYTES: usize = 10;

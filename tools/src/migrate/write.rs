@@ -1,14 +1,14 @@
 //! Writes values and replays commands on a server.
 
-use pinion_shard::ValueType;
-use pinion_shard::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use pinion_shard::operation::bloom;
-use pinion_shard::rdb::{Item, StreamId, kind, module};
+use pinion_protocol::resp::reply::Value;
+use pinion_state::ValueType;
+use pinion_state::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use pinion_state::operation::bloom;
+use pinion_state::rdb::{Item, StreamId, kind, module};
 
 use super::connection::{Connection, RETRIES, back_off, elements, error_code, is_temporary};
 use super::value::{FOOTER_BYTES, Stop, Stored, take_string, visit};
 use super::{Command, Key, command, text};
-use crate::client::Value;
 
 /// A larger collection is written in parts, because a long RESTORE delays the other writes of its
 /// group. A stream is restored whole if it fits in an argument, because commands cannot rebuild
@@ -148,7 +148,7 @@ impl Parts<'_> {
             Item::Field { field, value, deadline_ms } => {
                 self.add(&[b"HSET"], &[field, value])?;
                 let Some(deadline_ms) = deadline_ms else { return Ok(()) };
-                let deadline = text(deadline_ms.min(pinion_shard::limits::FIELD_DEADLINE_MS_MAX));
+                let deadline = text(deadline_ms.min(pinion_state::limits::FIELD_DEADLINE_MS_MAX));
                 self.add(&[b"HPEXPIREAT"], &[&deadline, b"FIELDS", b"1", field])
             }
             Item::Entry { id, fields } => {
@@ -285,5 +285,5 @@ fn without_arguments(mut error: String) -> String {
 }
 
 fn may_block(command: &Command) -> bool {
-    pinion_core::command::lookup(&command[0]).is_some_and(|id| id.spec().has_flag("blocking"))
+    pinion_command::lookup(&command[0]).is_some_and(|id| id.spec().has_flag("blocking"))
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use pinion_bench::text::say;
-use pinion_shard::catalog::{Catalog, Job, Phase, Request};
+use pinion_state::catalog::{Catalog, Job, Phase, Request};
 
 use super::slots_text;
 use crate::cluster::catalog::{self, WAIT_SECONDS};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::Value;
+use pinion_protocol::resp::reply::Value;
 
 /// Tables of one level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
-use pinion_core::resp::{Encoder, Protocol};
-use pinion_core::storage::{FIGURES, Storage, encode};
+use pinion_metrics::storage::{FIGURES, Storage, encode};
+use pinion_protocol::resp::reply::Value;
+use pinion_protocol::resp::{Encoder, Protocol};
 
 use super::sample::Sample;
 use super::text::{json, table};
-use crate::client::Value;
 
 /// What a core says whose figures have these values; all others are 0.
 fn storage(figures: &[(&str, u64)]) -> Storage {

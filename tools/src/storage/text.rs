@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use pinion_bench::text::thousands;
-use pinion_core::info::human;
+use pinion_server::admin::info::human;
 use serde_json::{Value, json};
 
 use super::sample::{CoreStorage, Sample};

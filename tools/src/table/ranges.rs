@@ -3,10 +3,11 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use pinion_io::disk::rehearsal::Rehearsal;
+use pinion_io::disk::{Disk, block_on};
 use pinion_lsm::survey::Described;
-use pinion_shard::{FIRST_DATA_GROUP, GroupId, Layout, State};
-use pinion_wal::disk::rehearsal::Rehearsal;
-use pinion_wal::disk::{Disk, block_on};
+use pinion_state::{FIRST_DATA_GROUP, Layout, State};
+use pinion_wal::GroupId;
 use serde_json::{Value, json};
 
 use crate::recover::show_slots;
@@ -14,7 +15,7 @@ use crate::recover::show_slots;
 /// The layout of a data directory. Its tables can be read without one.
 pub fn layout(root: &Path) -> Option<Layout> {
     let disk = Disk::new();
-    block_on(&disk, &mut Rehearsal::new(root).ok()?, None, pinion_shard::layout::load(&disk)).ok()?
+    block_on(&disk, &mut Rehearsal::new(root).ok()?, None, pinion_state::layout::load(&disk)).ok()?
 }
 
 /// A group as of its last flush.

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::task::Poll;
 
-use pinion_core::host::Tsc;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::{Disk, block_on};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Boundary, Cache, Engine, Options, Timestamp, hash_of};
-use pinion_shard::{Key, REDIS_KEYSPACE, RowKind};
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::{Disk, block_on};
-use pinion_wal::task::Tasks;
+use pinion_runtime::Tsc;
+use pinion_state::{Key, REDIS_KEYSPACE, RowKind};
 use pinion_wal::{LogIndex, Term};
 
 use super::*;

@@ -4,7 +4,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use pinion_tools::client::{Client, Value};
+use pinion_protocol::resp::reply::Value;
+use pinion_tools::client::Client;
 use pinion_tools::process::{Server, free_port};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
@@ -34,7 +35,7 @@ fn filtered(calls: &[i64], action: SeccompAction, test: impl FnOnce() + Send) {
 }
 
 fn first_cpu() -> String {
-    pinion_core::pin::available()[0].to_string()
+    pinion_runtime::pin::available()[0].to_string()
 }
 
 /// Starts a server with this `--io-backend`, and writes a key. Returns the back end in INFO and the log, or
@@ -72,8 +73,8 @@ fn pinionctl(arguments: &[&str]) -> (bool, String) {
 
 #[test]
 fn auto_prefers_io_uring() {
-    if let Err(why) = pinion_core::host::linux::missing_operations() {
-        return pinion_wal::skip::not_run(&why.to_string());
+    if let Err(why) = pinion_runtime::linux::missing_operations() {
+        return pinion_testkit::skip::not_run(&why.to_string());
     }
     let Some(outcome) = serve("auto", "auto") else { return };
     let (shown, log) = outcome.unwrap();
@@ -107,7 +108,7 @@ fn a_back_end_that_cannot_work_is_refused_with_a_remedy() {
         let error = outcome.unwrap_err();
         assert!(error.contains("seccomp") && error.contains("--io-backend auto"), "{error}");
         // A build with glommio needs io_uring too.
-        let is_built = pinion_core::host::linux::choose_backend(pinion_core::config::IoBackend::Glommio)
+        let is_built = pinion_runtime::linux::choose_backend(pinion_config::IoBackend::Glommio)
             .is_err_and(|error| error.to_string().contains("forbidden"));
         let error = serve("refused", "glommio").unwrap().unwrap_err();
         assert!(error.contains(if is_built { "seccomp" } else { "--features glommio" }), "{error}");
@@ -127,7 +128,7 @@ fn doctor_names_the_fallback() {
 fn torture_passes_without_io_uring() {
     let Some(server) = program("pinion") else { return };
     let dir = fresh_dir("no-io-uring");
-    let cpus: Vec<String> = pinion_core::pin::available().iter().take(2).map(usize::to_string).collect();
+    let cpus: Vec<String> = pinion_runtime::pin::available().iter().take(2).map(usize::to_string).collect();
     filtered(&IO_URING, DENY, || {
         let (data, server) = (dir.join("data"), server.to_str().unwrap());
         let places = ["--data-dir", data.to_str().unwrap(), "--server", server, "--cores", &cpus.join(",")];

@@ -25,7 +25,7 @@ fn a_build_of_the_tools_reuses_every_crate_of_the_server() {
 
 #[test]
 fn every_program_prints_its_version_and_feature_level() {
-    let (version, level) = (env!("CARGO_PKG_VERSION"), pinion_shard::members::Level::OWN.0);
+    let (version, level) = (env!("CARGO_PKG_VERSION"), pinion_state::members::Level::OWN.0);
     for name in ["pinion", "pinionctl", "pinion-bench", "pinion-sim"] {
         let Some(path) = crate::built::program(name) else { continue };
         let printed = Command::new(path).arg("--version").output().expect("the program runs").stdout;

@@ -9,6 +9,6 @@ pub fn program(name: &str) -> Option<PathBuf> {
     if path.exists() {
         return Some(path);
     }
-    pinion_wal::skip::not_run(&format!("{name} is not built. Run `cargo test --workspace`"));
+    pinion_testkit::skip::not_run(&format!("{name} is not built. Run `cargo test --workspace`"));
     None
 }

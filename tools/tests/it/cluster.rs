@@ -3,11 +3,11 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use pinion_tools::client::Value;
-use pinion_tools::cluster::network::{DEVICE, Network};
+use pinion_protocol::resp::reply::Value;
 use pinion_tools::cluster::nodes::Options;
-use pinion_tools::cluster::site::{START, Site};
 use pinion_tools::cluster::survey::within;
+use pinion_tools::faults::network::{DEVICE, Network};
+use pinion_tools::faults::site::{START, Site};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{built, oracle};
@@ -29,7 +29,7 @@ fn a_leader_that_stood_still_alone_answers_nothing_old() {
     let network = match Network::make(3, 1) {
         Ok(network) => network,
         Err(error) => {
-            return pinion_wal::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
+            return pinion_testkit::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
         }
     };
     let dir = oracle::fresh_dir("alone");

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use pinion_tools::client::{Client, Value};
+use pinion_protocol::resp::reply::Value;
+use pinion_tools::client::Client;
 use pinion_tools::discard::FILE;
 use pinion_tools::process::{Running, Server, free_port};
 
@@ -15,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 fn start(dir: &Path) -> Option<(Running, Client)> {
     let program = built::program("pinion")?;
-    let cpu = pinion_core::pin::available()[0].to_string();
+    let cpu = pinion_runtime::pin::available()[0].to_string();
     let arguments = ["--memory", "128MiB", "--groups", "2"].map(str::to_owned).into();
     let port = free_port().expect("a port is free");
     let server = Server { program, data_dir: dir.join("data"), port, arguments };

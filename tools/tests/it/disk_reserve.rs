@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use pinion_tools::client::{Client, Value};
-use pinion_tools::cluster::site::START;
+use pinion_protocol::resp::reply::Value;
+use pinion_tools::client::Client;
 use pinion_tools::cluster::survey::within;
+use pinion_tools::faults::site::START;
+use pinion_tools::faults::torture::small_disk::SmallDisk;
 use pinion_tools::process::{Running, Server, free_port};
-use pinion_tools::torture::small_disk::SmallDisk;
 
 use crate::{built, oracle};
 
@@ -116,7 +117,7 @@ fn a_single_node_frees_its_own_full_disk() {
 
 /// Sends a request to a gateway. Returns its status, its headers and its body as one text.
 fn ask_gateway(gateway: &str, port: u16, action: &str, body: &str) -> String {
-    let _ = std::sync::Arc::unwrap_or_clone(pinion_core::host::tls::provider()).install_default();
+    let _ = std::sync::Arc::unwrap_or_clone(pinion_protocol::tls::provider()).install_default();
     let builder = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(START);
     let builder = if gateway == "grpc" { builder.http2_prior_knowledge() } else { builder };
     let (method, path) = action.split_once(' ').unwrap_or(("POST", "/"));

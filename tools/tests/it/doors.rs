@@ -37,7 +37,7 @@ fn tools_reach_a_server_through_every_door() {
     ];
     let arguments = arguments.concat().into_iter().map(str::to_owned).collect();
     let server = Server { program, data_dir: dir.join("data"), port, arguments };
-    let mut running = server.start(&pinion_core::pin::available()[0].to_string()).expect("it starts");
+    let mut running = server.start(&pinion_runtime::pin::available()[0].to_string()).expect("it starts");
     running.wait_until_ready(Duration::from_secs(60)).expect("it serves");
 
     let trusting = ["--tls", "--cacert", &cert];

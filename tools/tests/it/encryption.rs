@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use pinion_tools::client::{Client, Value};
+use pinion_protocol::resp::reply::Value;
+use pinion_tools::client::Client;
 use pinion_tools::cluster::survey::within;
 use pinion_tools::process::{Running, Server, free_port};
 use rustix::process::Signal;
@@ -72,7 +73,7 @@ impl Store {
             port: self.port,
             arguments,
         };
-        let mut running = server.start(&pinion_core::pin::available()[0].to_string()).expect("it starts");
+        let mut running = server.start(&pinion_runtime::pin::available()[0].to_string()).expect("it starts");
         running.wait_until_ready(PATIENCE).map_err(|error| error.to_string())?;
         Ok((running, Client::connect(("127.0.0.1", self.port), PATIENCE).expect("it listens")))
     }
@@ -154,11 +155,8 @@ fn encrypted_store_shows_no_marker_and_opens_only_with_its_key() {
     server.kill().expect("it ran");
     assert_eq!(store.files_with_markers(), "");
 
-    let without_lock = || {
-        contents(Path::new(data))
-            .into_iter()
-            .filter(|(path, _)| !path.ends_with(pinion_core::node::LOCK_FILE))
-    };
+    let without_lock =
+        || contents(Path::new(data)).into_iter().filter(|(path, _)| !path.ends_with(pinion_node::LOCK_FILE));
     let before: Vec<_> = without_lock().collect();
     let no_file = format!("encrypted with key {id}, but no key file was given");
     let wrong_file = format!("encrypted with key {id}, which is not in the key file");

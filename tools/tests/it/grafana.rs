@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use pinion_core::admin::{
-    Board, CommandFigures, CoreFigures, Distribution, Process, health_metrics, metrics,
-};
-use pinion_core::storage::Storage;
-use pinion_shard::{GroupId, Load, RangeLoad, ReplicaStatus};
+use pinion_metrics::board::Board;
+use pinion_metrics::figures::{CommandFigures, CoreFigures, Distribution};
+use pinion_metrics::storage::Storage;
+use pinion_node::admin::{Process, health_metrics, metrics};
+use pinion_shard::{Load, RangeLoad, ReplicaStatus};
+use pinion_wal::GroupId;
 
 const DASHBOARD: &str = include_str!("../../grafana/pinion.json");
 

@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering;
 
 use pinion_tools::cluster::nodes::Options;
-use pinion_tools::cluster::site::{START, Site};
 use pinion_tools::cluster::survey::within;
-use pinion_tools::power::disk::{DEVICE, Disk};
+use pinion_tools::faults::power_cut::disk::{DEVICE, Disk};
+use pinion_tools::faults::site::{START, Site};
 use pinion_tools::process::Running;
 use rustix::process::Signal;
 
@@ -137,7 +137,7 @@ fn a_removal_warns_and_the_removed_node_is_not_ready() {
             );
             await_text("leaves 2 of the 5 replicas", || run("script", "-qc", &["/dev/null"]).unwrap());
         }
-        Err(error) => pinion_wal::skip::not_run(&format!("cannot run `script` of util-linux: {error}")),
+        Err(error) => pinion_testkit::skip::not_run(&format!("cannot run `script` of util-linux: {error}")),
     }
     let said = run("sh", "-c", &[]).unwrap();
     assert!(said.contains("leaves 2 of the") && said.contains("was removed"), "{said}");
@@ -151,7 +151,7 @@ fn a_hung_or_full_disk_shows_in_the_health() {
     let disk = match Disk::serve(Default::default()) {
         Ok(disk) => disk,
         Err(error) => {
-            return pinion_wal::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
+            return pinion_testkit::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
         }
     };
     let trouble = disk.trouble.clone();

@@ -8,11 +8,12 @@ use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use pinion_tools::client::{Client, Value};
+use pinion_protocol::resp::reply::Value;
+use pinion_testkit::disk::Image;
+use pinion_tools::client::Client;
+use pinion_tools::faults::power_cut::disk::{DEVICE, Disk};
 use pinion_tools::latency::record::{REPORT, log_name};
-use pinion_tools::power::disk::{DEVICE, Disk};
 use pinion_tools::process::{Running, Server, free_port};
-use pinion_wal::disk::sim::Image;
 use serde_json::Value as Json;
 
 use crate::{built, oracle};
@@ -35,7 +36,8 @@ impl Watched {
             (disk.map_or(dir.clone(), Disk::path).join("data"), free_port().expect("one is free"));
         let server =
             Server { program, data_dir, port, arguments: ["--memory", "256MiB"].map(str::to_owned).into() };
-        let cpus: Vec<String> = pinion_core::pin::available().iter().take(2).map(usize::to_string).collect();
+        let cpus: Vec<String> =
+            pinion_runtime::pin::available().iter().take(2).map(usize::to_string).collect();
         let mut running = server.start_with_log(&cpus.join(","), dir.join("log")).expect("it starts");
         running.wait_until_ready(PATIENCE).expect("it serves");
         Some(Self { running, address: format!("127.0.0.1:{port}"), dir })
@@ -117,7 +119,7 @@ fn a_stall_of_the_disk_is_named() {
     let disk = match Disk::serve(Image::default()) {
         Ok(disk) => disk,
         Err(error) => {
-            return pinion_wal::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
+            return pinion_testkit::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
         }
     };
     let Some(server) = Watched::start("stalled-disk", Some(&disk)) else { return };
@@ -137,11 +139,11 @@ fn a_stall_of_the_disk_is_named() {
 #[test]
 fn a_stall_of_one_core_is_named() {
     let scope = std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
-    if pinion_core::pin::available().len() < 2 {
-        return pinion_wal::skip::not_run("needs 2 CPUs. Run it on a machine with more");
+    if pinion_runtime::pin::available().len() < 2 {
+        return pinion_testkit::skip::not_run("needs 2 CPUs. Run it on a machine with more");
     }
     if matches!(scope.trim(), "2" | "3") {
-        return pinion_wal::skip::not_run("needs ptrace. Set kernel.yama.ptrace_scope to 0 or 1");
+        return pinion_testkit::skip::not_run("needs ptrace. Set kernel.yama.ptrace_scope to 0 or 1");
     }
     let Some(server) = Watched::start("stalled-core", None) else { return };
     let thread = server.thread("pinion-1").expect("cores have names");

@@ -32,4 +32,4 @@ mod upkeep;
 
 /// Simulations allocate as much as servers do.
 #[global_allocator]
-static ALLOCATOR: pinion_core::node::Allocator = pinion_core::node::Allocator;
+static ALLOCATOR: pinion_runtime::allocator::Allocator = pinion_runtime::allocator::Allocator;

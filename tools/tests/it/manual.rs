@@ -8,9 +8,9 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
 
-use pinion_core::admin::Process;
-use pinion_core::command::{LATER, TABLE};
-use pinion_core::config::SETTINGS;
+use pinion_command::{LATER, TABLE};
+use pinion_config::SETTINGS;
+use pinion_node::admin::Process;
 
 use crate::tree::{files, root, text};
 

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use pinion_tools::power::disk::{DEVICE, Dark, Disk};
+use pinion_testkit::disk::{Image, PATTERNS, Pattern};
+use pinion_tools::faults::power_cut::disk::{DEVICE, Dark, Disk};
 use pinion_tools::process::{Running, Server, free_port};
-use pinion_wal::disk::sim::{Image, PATTERNS, Pattern};
 
 use crate::{built, oracle};
 
@@ -74,7 +74,7 @@ struct Machine {
 impl Machine {
     fn start(name: &str, image: Image) -> Option<Self> {
         let skip = |error: &io::Error| {
-            pinion_wal::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
+            pinion_testkit::skip::not_run(&format!("cannot use {DEVICE}: {error}. Run it as root"));
         };
         let (program, disk) = (built::program("pinion")?, Disk::serve(image).inspect_err(skip).ok()?);
         let [port, s3_port] = [(); 2].map(|()| free_port().expect("a port is free"));
@@ -82,7 +82,7 @@ impl Machine {
             ["--memory", "256MiB", "--groups", "1", "--s3-port", &s3_port.to_string()].map(str::to_owned);
         let server =
             Server { program, data_dir: disk.path().join("data"), port, arguments: arguments.into() };
-        let (cpu, log_dir, s3) = (pinion_core::pin::available()[0], oracle::fresh_dir(name), S3(s3_port));
+        let (cpu, log_dir, s3) = (pinion_runtime::pin::available()[0], oracle::fresh_dir(name), S3(s3_port));
         let mut running = server.start_with_log(&cpu.to_string(), log_dir.join("log")).expect("it starts");
         running.wait_until_ready(TIMEOUT).expect("it serves");
         wait_until("the bucket exists", || matches!(s3.ask("PUT", "", b""), Ok((200 | 409, _))));
@@ -103,7 +103,7 @@ impl Machine {
 fn acknowledged_objects_survive_power_cuts() {
     let Some(mut machine) = Machine::start("object-power", Image::default()) else { return };
     let (mut rng, mut stored, mut first) =
-        (fastrand::Rng::with_seed(pinion_wal::seeds::seed(1)), Vec::new(), 0);
+        (fastrand::Rng::with_seed(pinion_testkit::seeds::seed(1)), Vec::new(), 0);
     for pattern in PATTERNS {
         let (s3, (sender, acknowledged)) = (machine.s3, mpsc::channel());
         let uploader = std::thread::spawn(move || {
@@ -150,7 +150,7 @@ fn missing_copies(port: u16) -> io::Result<bool> {
 #[test]
 fn a_stopped_node_with_the_only_copies_leaves_only_if_they_are_given_up() {
     let (Some(program), Some(tool)) = (built::program("pinion"), built::program("pinionctl")) else { return };
-    let (dir, cpu) = (oracle::fresh_dir("object-removal"), pinion_core::pin::available()[0].to_string());
+    let (dir, cpu) = (oracle::fresh_dir("object-removal"), pinion_runtime::pin::available()[0].to_string());
     let [ports, s3_ports, peers] = [(); 3].map(|()| [(); 3].map(|()| free_port().expect("a port is free")));
     let peers = peers.map(|port| format!("127.0.0.1:{port}"));
     let start = |node: usize, name: &str, more: &[&str]| {

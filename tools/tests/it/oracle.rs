@@ -8,7 +8,7 @@ pub fn installed() -> bool {
     if version.is_ok_and(|output| output.status.success()) {
         return true;
     }
-    pinion_wal::skip::not_run("needs redis-server. On Debian: apt-get install redis-server");
+    pinion_testkit::skip::not_run("needs redis-server. On Debian: apt-get install redis-server");
     false
 }
 

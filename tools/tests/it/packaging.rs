@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use pinion_core::config::{Given, Hardware};
+use pinion_config::{Given, Hardware};
 
 use crate::oracle::fresh_dir;
 
@@ -17,11 +17,11 @@ fn of_unit(key: &str) -> &str {
 }
 
 /// A configuration that the unit starts the server with: the flags of its command, and this text as its file.
-fn load(text: &str) -> Result<pinion_core::config::Config, String> {
+fn load(text: &str) -> Result<pinion_config::Config, String> {
     let mut words = of_unit("ExecStart").split(' ');
     assert_eq!(words.next(), Some("/usr/bin/pinion"));
-    let matches = pinion_core::config::command().try_get_matches_from(["pinion"].into_iter().chain(words));
-    let flags = pinion_core::config::flags(&matches.map_err(|error| error.to_string())?);
+    let matches = pinion_config::command().try_get_matches_from(["pinion"].into_iter().chain(words));
+    let flags = pinion_config::flags(&matches.map_err(|error| error.to_string())?);
     let read = |path: &Path| {
         if path == Path::new("/etc/pinion/password") {
             return Ok("x\n".to_owned());
@@ -60,8 +60,8 @@ fn the_stateful_set_configures_a_cluster_of_three() {
     for pod in ["pinion-0", "pinion-1", "pinion-2"] {
         let arguments = MANIFEST.lines().filter_map(|line| line.trim().strip_prefix("- --"));
         let arguments = arguments.map(|argument| format!("--{}", argument.replace("$(POD_NAME)", pod)));
-        let matches = pinion_core::config::command().no_binary_name(true).try_get_matches_from(arguments);
-        let flags = pinion_core::config::flags(&matches.unwrap());
+        let matches = pinion_config::command().no_binary_name(true).try_get_matches_from(arguments);
+        let flags = pinion_config::flags(&matches.unwrap());
         let read = |_: &Path| Ok("secret".to_owned());
         let hardware = Hardware { cpus: vec![0, 1], memory_bytes: 4 << 30 };
         let given = Given::collect(&flags, &BTreeMap::new(), &read).unwrap();
@@ -79,7 +79,7 @@ fn the_stateful_set_configures_a_cluster_of_three() {
 #[test]
 fn systemd_accepts_the_unit() {
     if Command::new("systemd-analyze").arg("--version").output().is_err() {
-        pinion_wal::skip::not_run("needs systemd-analyze. On Debian: apt-get install systemd");
+        pinion_testkit::skip::not_run("needs systemd-analyze. On Debian: apt-get install systemd");
         return;
     }
     let dir = fresh_dir("unit");

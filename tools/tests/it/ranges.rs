@@ -17,7 +17,7 @@ fn ranges_are_split_merged_and_drawn() {
     let (dir, port) = (oracle::fresh_dir("ranges"), free_port().expect("a port is free"));
     let arguments = ["--memory", "128MiB", "--groups", "1"].map(str::to_owned).to_vec();
     let server = Server { program, data_dir: dir.join("data"), port, arguments };
-    let mut running = server.start(&pinion_core::pin::available()[0].to_string()).expect("it starts");
+    let mut running = server.start(&pinion_runtime::pin::available()[0].to_string()).expect("it starts");
     running.wait_until_ready(PATIENCE).expect("it serves");
     let address = format!("127.0.0.1:{port}");
     // The output with single blanks between its words, as an error if the command fails.

@@ -7,13 +7,14 @@ use std::os::fd::FromRawFd as _;
 use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
-use pinion_core::host::sim::{Cluster, NodeOptions};
-use pinion_tools::client::{Client, Value};
+use pinion_protocol::resp::reply::Value;
+use pinion_server_testkit::{Cluster, NodeOptions};
+use pinion_testkit::disk::Pattern;
+use pinion_tools::client::Client;
 use pinion_tools::cluster::nodes::Options;
-use pinion_tools::cluster::site::{START, Site};
 use pinion_tools::cluster::survey::within;
+use pinion_tools::faults::site::{START, Site};
 use pinion_tools::process::{Running, Server, free_port};
-use pinion_wal::disk::sim::Pattern;
 
 use crate::discard::contents;
 use crate::{built, oracle};
@@ -162,7 +163,7 @@ fn transactions_work_after_a_swap_and_the_loss_of_a_group() {
     let (dir, port) = (oracle::fresh_dir("recover-swapped"), free_port().expect("a port is free"));
     let arguments = ["--memory", "128MiB", "--groups", "4"].map(Into::into).into();
     let server = Server { program, data_dir: dir.join("data"), port, arguments };
-    let cpu = pinion_core::pin::available()[0].to_string();
+    let cpu = pinion_runtime::pin::available()[0].to_string();
     let site = Site { servers: vec![(server, cpu, dir.join("log"))], network: None, disk: None };
     let mut running = start(&site, &[0], &[]);
     call(&mut site.connect(0, START).expect("it serves"), "SWAPDB 0 1");
@@ -204,7 +205,7 @@ fn a_server_that_was_started_a_day_ahead_is_reported_and_reset() {
 
     let (port, arguments) = (free_port().expect("a port is free"), vec!["--memory".into(), "128MiB".into()]);
     let server = Server { program, data_dir: dir.join("data"), port, arguments };
-    let cpu = pinion_core::pin::available()[0].to_string();
+    let cpu = pinion_runtime::pin::available()[0].to_string();
     let site = Site { servers: vec![(server, cpu, dir.join("log"))], network: None, disk: None };
     let running = start(&site, &[0], &[]);
     let (mut client, address) = (site.connect(0, START).expect("it serves"), format!("127.0.0.1:{port}"));

@@ -6,7 +6,7 @@ use pinion_simulator::{
     Counts, Report, broken, changes_election_timeout, changes_ranges, mixed, nodes, run_seed, runs_scheduler,
     workload_of,
 };
-use pinion_wal::seeds::{Seeds, seed};
+use pinion_testkit::seeds::{Seeds, seed};
 
 /// D1: what was acknowledged is there after every crash, what was not is there whole or not at all, and reads are
 /// linearizable over all lives, with disk faults and other numbers of cores in between.
@@ -105,9 +105,9 @@ const PLANTED: [&str; 9] = [
 #[test]
 fn bugs_of_every_layer_are_caught() {
     for bug in PLANTED {
-        pinion_wal::planted::plant(bug);
+        pinion_io::planted::plant(bug);
         let caught = likely_first(bug, 1..=200).find_map(|seed| run_seed(seed).err());
-        pinion_wal::planted::plant("");
+        pinion_io::planted::plant("");
         println!("{bug}: {}", caught.unwrap_or_else(|| panic!("{bug} was not caught")));
     }
 }
@@ -116,11 +116,11 @@ fn bugs_of_every_layer_are_caught() {
 #[cfg(debug_assertions)]
 #[test]
 fn whole_nodes_catch_bugs_between_them() {
-    for bug in pinion_shard::cluster::PLANTED {
-        pinion_wal::planted::plant(bug);
+    for bug in pinion_shard_testkit::cluster::PLANTED {
+        pinion_io::planted::plant(bug);
         let caught = likely_first(bug, 1..=200)
             .find_map(|seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?)));
-        pinion_wal::planted::plant("");
+        pinion_io::planted::plant("");
         let (seed, broken) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
         println!("{bug}: seed {seed}: {broken:.120}");
     }
@@ -155,11 +155,11 @@ fn assert_covers(kind: Kind, situations: &[(&str, u64)]) {
 /// Requires that one of the first seeds of a workload reports a planted bug as one of these anomalies.
 #[cfg(debug_assertions)]
 fn assert_workload_catches(kind: Kind, bug: &str, anomalies: &[&str]) {
-    pinion_wal::planted::plant(bug);
+    pinion_io::planted::plant(bug);
     let run = |seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?));
     let is_expected = |(_, report): &(u64, String)| anomalies.iter().any(|anomaly| report.contains(anomaly));
     let caught = likely_first(bug, seeds_of(kind).take(100)).filter_map(run).find(is_expected);
-    pinion_wal::planted::plant("");
+    pinion_io::planted::plant("");
     let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
     println!("{bug}: seed {seed}: {report}");
 }
@@ -263,9 +263,9 @@ fn leases_stay_safe_while_the_election_timeout_changes_under_faults() {
 #[cfg(debug_assertions)]
 #[test]
 fn a_lease_that_grows_with_the_election_timeout_is_caught() {
-    pinion_wal::planted::plant("lease-follows-election-timeout");
+    pinion_io::planted::plant("lease-follows-election-timeout");
     let caught = seeds_of_election_timeouts().take(4).find_map(|seed| nodes::run(&nodes::draw(seed)).err());
-    pinion_wal::planted::plant("");
+    pinion_io::planted::plant("");
     assert!(caught.as_ref().is_some_and(|report| report.contains("lease")), "{caught:?}");
 }
 
@@ -308,13 +308,13 @@ fn two_owners_and_a_missing_timestamp_floor_are_caught() {
     for (bug, anomaly) in
         [("fence-lost-in-restart", "two owners"), ("adopted-without-floor", "below their fence")]
     {
-        pinion_wal::planted::plant(bug);
+        pinion_io::planted::plant(bug);
         let run = |seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?));
         let caught = likely_first(bug, 1..400)
             .filter(|&seed| changes_ranges(seed))
             .filter_map(run)
             .find(|(_, report)| report.contains(anomaly));
-        pinion_wal::planted::plant("");
+        pinion_io::planted::plant("");
         let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
         println!("{bug}: seed {seed}: {report:.120}");
     }
@@ -335,11 +335,11 @@ fn mixed_seeds_catch_bugs_between_features() {
         ("waiting-read-overtaken", "a read went back"),
         ("rerouted-wait-fails", "Blocking: no progress"),
     ] {
-        pinion_wal::planted::plant(bug);
+        pinion_io::planted::plant(bug);
         let run = |seed| Some((seed, mixed::run(seed).err()?));
         let caught =
             likely_first(bug, 1..=200).filter_map(run).find(|(_, report)| report.contains(violation));
-        pinion_wal::planted::plant("");
+        pinion_io::planted::plant("");
         let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
         println!("{bug}: seed {seed}: {report:.120}");
     }

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use pinion_tools::faults::storm::{Options, weather};
 use pinion_tools::login::Login;
 use pinion_tools::process::{Server, free_port};
-use pinion_tools::storm::{Options, weather};
 
 use crate::{built, oracle};
 
@@ -14,7 +14,7 @@ use crate::{built, oracle};
 fn a_storm_of_connections_is_weathered() {
     let Some(program) = built::program("pinion") else { return };
     let dir = oracle::fresh_dir("storm");
-    let cores: Vec<String> = pinion_core::pin::available().iter().take(2).map(usize::to_string).collect();
+    let cores: Vec<String> = pinion_runtime::pin::available().iter().take(2).map(usize::to_string).collect();
     let port = free_port().expect("a port is free");
     let arguments = ["--memory", "256MiB", "--maxclients", "1500"].map(str::to_owned).to_vec();
     let server = Server { program, data_dir: dir.join("data"), port, arguments };

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use pinion_tools::torture::small_disk::SmallDisk;
-use pinion_tools::torture::{Load, Options, Setup, run, run_with};
+use pinion_tools::faults::torture::small_disk::SmallDisk;
+use pinion_tools::faults::torture::{Load, Options, Setup, run, run_with};
 
 use crate::{built, oracle};
 
@@ -28,7 +28,7 @@ fn torture_oracle(name: &str, settings: &str) -> Option<Result<String, String>> 
     let dir = oracle::fresh_dir(name);
     let load = Load {
         server: Some(disguised_oracle(&dir, settings)),
-        seed: pinion_wal::seeds::seed(1),
+        seed: pinion_testkit::seeds::seed(1),
         cores: vec!["0".into()],
         writers: 2,
         life_ms_max: 150,
@@ -67,7 +67,7 @@ fn a_node_on_three_file_systems_survives_kills() {
     });
     let load = Load {
         server: Some(built::program("pinion").expect("the server is built")),
-        seed: pinion_wal::seeds::seed(1),
+        seed: pinion_testkit::seeds::seed(1),
         cores: vec!["0".into(), "0,1".into()],
         writers: 2,
         life_ms_max: 800,
@@ -75,7 +75,7 @@ fn a_node_on_three_file_systems_survives_kills() {
     };
     let mut setup = Setup::default();
     (setup.disks, setup.ranges) = (3, true);
-    let kills = pinion_wal::seeds::size("PINION_KILLS", 10) as u32;
+    let kills = pinion_testkit::seeds::size("PINION_KILLS", 10) as u32;
     println!(
         "{}",
         run_with(&Options { kills, data_dir: dir.join("data"), load }, &setup).expect("nothing is lost")

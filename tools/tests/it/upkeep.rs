@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use pinion_tools::cluster::chaos::under_load;
 use pinion_tools::cluster::nodes::Options;
-use pinion_tools::cluster::site::{PATIENCE, START, Site};
 use pinion_tools::cluster::survey::{Contact, Survey, within};
-use pinion_tools::cluster::workloads;
+use pinion_tools::faults::chaos::under_load;
+use pinion_tools::faults::site::{PATIENCE, START, Site};
+use pinion_tools::faults::workloads;
 use pinion_tools::login::Login;
 use pinion_tools::process::Running;
 
@@ -89,7 +89,7 @@ impl Nodes {
         move |words| {
             let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
             let ask = || match client.call(&words).expect("it answers") {
-                pinion_tools::client::Value::Error(text) => Err(text),
+                pinion_protocol::resp::reply::Value::Error(text) => Err(text),
                 reply => Ok(reply.text().unwrap_or_default()),
             };
             within(START.as_secs(), ask).expect("it is done in the end")

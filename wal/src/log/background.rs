@@ -9,9 +9,9 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::disk::{Access, AlignedBuf, Arena, BLOCK_BYTES, Cause, Disk, DiskError, FileId};
-use crate::mapping::HUGE_PAGE_BYTES;
-use crate::{GroupId, Mono, planted};
+use pinion_io::disk::{Access, AlignedBuf, Arena, BLOCK_BYTES, Cause, Disk, DiskError, FileId};
+use pinion_io::mapping::HUGE_PAGE_BYTES;
+use pinion_io::{Mono, planted};
 
 use super::error::ReadError;
 use super::head::Head;
@@ -20,6 +20,7 @@ use super::pace::Pace;
 use super::pool::{Pool, Resting};
 use super::rewrite::Piece;
 use super::wal::SegmentFile;
+use crate::GroupId;
 
 pub(super) enum Outcome {
     Built(SegmentFile),

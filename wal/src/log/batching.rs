@@ -12,7 +12,7 @@
 //! A [patient](Options::patient) log rests for two flights. Against one, and flushes from 8 KiB on, it gave 256 clients of three nodes
 //! half as many syncs, a twentieth more writes and a quarter less on p99. 64 clients got that p99 too, and paid with up to a sixth of their writes.
 
-use crate::Mono;
+use pinion_io::Mono;
 
 use super::ids::Position;
 use super::options::Options;

@@ -1,6 +1,6 @@
 //! The buffer that a flush is built in: records go to their place on the disk with one copy.
 
-use crate::disk::{AlignedBuf, BLOCK_BYTES};
+use pinion_io::disk::{AlignedBuf, BLOCK_BYTES};
 
 use super::format::{self, BLOCK_PAYLOAD_BYTES, BlockHeader};
 

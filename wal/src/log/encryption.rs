@@ -16,16 +16,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use pinion_io::Mono;
+use pinion_io::collect::CollectTree as _;
+use pinion_io::crypto::{FileKey, KeyError, KeyId, Keys, Opener, Sealer, Unopened};
+use pinion_io::disk::BLOCK_BYTES;
 
 use super::background::{Outcome, write_zeros};
 use super::format::RecordHeader;
 use super::ids::Epoch;
 use super::pool::wake;
 use super::wal::{Segment, SegmentFile, Wal};
-use crate::collect::CollectTree as _;
-use crate::crypto::{FileKey, KeyError, KeyId, Keys, Opener, Sealer, Unopened};
-use crate::disk::BLOCK_BYTES;
-use crate::{LogId, Mono};
+use crate::LogId;
 
 /// A data key is replaced after so many bytes, which is far below the limits of AES-GCM.
 const DATA_KEY_BYTES_MAX: u64 = 256 << 20;

@@ -1,9 +1,9 @@
 //! What can go wrong with a log.
 
+use pinion_io::crypto::KeyError;
+use pinion_io::disk::DiskError;
 use thiserror::Error;
 
-use crate::crypto::KeyError;
-use crate::disk::DiskError;
 use crate::{GroupId, LogId, LogIndex};
 
 /// Records that may have been acknowledged and cannot be read any more.

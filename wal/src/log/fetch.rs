@@ -5,9 +5,8 @@
 
 use std::collections::VecDeque;
 
-use crate::crypto::Opener;
-use crate::disk::{AlignedBuf, BLOCK_BYTES, Disk};
-use crate::{GroupId, LogId, LogIndex};
+use pinion_io::crypto::Opener;
+use pinion_io::disk::{AlignedBuf, BLOCK_BYTES, Disk};
 
 use super::encryption::open_body;
 use super::error::{Damage, ReadError};
@@ -19,6 +18,7 @@ use super::group::{LossMark, NO_FILE};
 use super::ids::{Address, BlockNumber};
 use super::replay::Entry;
 use super::wal::{Segment, Wal};
+use crate::{GroupId, LogId, LogIndex};
 
 /// Entries that one call answers: each may take a read of its own.
 const ENTRIES_MAX: usize = 1024;

@@ -8,8 +8,8 @@
 
 use std::task::{Context, Poll, Waker};
 
-use crate::disk::{AlignedBuf, DiskError, DiskOp, Done, OpId};
-use crate::{GroupId, LogIndex, Mono, planted};
+use pinion_io::disk::{AlignedBuf, DiskError, DiskOp, Done, OpId};
+use pinion_io::{Mono, planted};
 
 use super::background::{Background, Outcome};
 use super::error::{Poison, Unwritable};
@@ -18,6 +18,7 @@ use super::ids::{BlockNumber, Position};
 use super::metrics::Metrics;
 use super::pace::Urgency;
 use super::wal::{Flight, Segment, Wal};
+use crate::{GroupId, LogIndex};
 
 /// An idle log keeps this many spare buffers, and those of its arena.
 const IDLE_SPARES_MIN: usize = 2;
@@ -109,7 +110,7 @@ impl Wal {
             let end = closed.start.plus(closed.buffer.blocks() as u64);
             let (buf, len) = closed.buffer.seal(header);
             let bytes = buf.capacity();
-            let offset = (closed.start.0 - base.0) * crate::disk::BLOCK_BYTES as u64;
+            let offset = (closed.start.0 - base.0) * pinion_io::disk::BLOCK_BYTES as u64;
             let op = DiskOp::Write { file: file.file, offset, buf, len, durable: true };
             let op = self.disk.submit(op, self.mailbox);
             self.metrics.flushes += 1;
@@ -490,7 +491,7 @@ impl Wal {
     /// Bytes of all segments that are needed.
     #[must_use]
     pub fn retained_bytes(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.blocks * crate::disk::BLOCK_BYTES as u64).sum()
+        self.segments.iter().map(|segment| segment.blocks * pinion_io::disk::BLOCK_BYTES as u64).sum()
     }
 
     /// Bytes of records that are in memory only: appended and not yet submitted.

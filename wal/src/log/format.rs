@@ -6,11 +6,11 @@
 
 use std::ops::Range;
 
-use crate::disk::BLOCK_BYTES;
-use crate::{GroupId, LogId, LogIndex, Term};
+use pinion_io::disk::BLOCK_BYTES;
 
 use super::ids::{BlockNumber, Epoch, HomeEpoch, Incarnation};
 use super::sums::{SUMMED_BYTES, sector_sums};
+use crate::{GroupId, LogId, LogIndex, Term};
 
 pub(super) const SECTOR_BYTES: usize = 512;
 const SECTOR_DATA_BYTES: usize = SECTOR_BYTES - 8;

@@ -1,13 +1,14 @@
 //! Blocks whose checksums are right and whose contents make no sense: the log is refused, or tells damage, or goes on with what it
 //! found. It never falls over.
 
-use crate::crash::{self, WORKLOADS};
-use crate::disk::sim::{Faults, Image, Pattern, SimDisk};
-use crate::disk::{BLOCK_BYTES, Disk, Driver, run_until};
-use crate::fuzz::{Rounds, scribble};
-use crate::{EntryRef, GroupId, LogId, LogIndex, Mono, OpenError, Options, Recovered, Term, Wal};
+use pinion_io::Mono;
+use pinion_io::disk::{BLOCK_BYTES, Disk, Driver, run_until};
+use pinion_testkit::crash::{self, WORKLOADS};
+use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
+use pinion_testkit::fuzz::{Rounds, scribble};
 
 use super::format::{BLOCK_HEADER_BYTES, Block, BlockHeader, COUNT_MAX, inspect, seal_block};
+use crate::{EntryRef, GroupId, LogId, LogIndex, OpenError, Options, Recovered, Term, Wal};
 
 const LOG: LogId = LogId(0);
 

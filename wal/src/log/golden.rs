@@ -1,8 +1,9 @@
 //! The bytes that `FORMAT.md` describes, as they are on disks already: a change here breaks every log there is.
 
+use pinion_io::disk::{Disk, block_on};
+use pinion_testkit::disk::{Faults, Pattern, SimDisk};
+
 use super::*;
-use crate::disk::sim::{Faults, Pattern, SimDisk};
-use crate::disk::{Disk, block_on};
 use crate::{GroupId, LogId, LogIndex, Term};
 
 fn hex(bytes: &[u8]) -> String {

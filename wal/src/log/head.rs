@@ -4,6 +4,11 @@
 //! It is replaced in place ([twin]) at every open, before the first append, and when a segment is begun or dropped. A block
 //! counts only if `start <= number < end` of its incarnation; so nothing that was cut can come back.
 
+use pinion_io::collect::CollectTree as _;
+use pinion_io::crypto::KeyId;
+use pinion_io::disk::twin::{self, TwinError};
+use pinion_io::disk::{Disk, DiskError};
+
 use super::encryption::KeySet;
 use super::error::{Damage, OpenError};
 use super::format::{BlockHeader, u32_at, u64_at};
@@ -11,10 +16,6 @@ use super::group::LossMark;
 use super::ids::{BlockNumber, Epoch, Incarnation};
 use super::wal::Wal;
 use crate::LogId;
-use crate::collect::CollectTree as _;
-use crate::crypto::KeyId;
-use crate::disk::twin::{self, TwinError};
-use crate::disk::{Disk, DiskError};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"PWHD");
 const VERSION: u32 = 2;

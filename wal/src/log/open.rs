@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::crypto::{Keys, Opener, Unopened};
-use crate::disk::{BLOCK_BYTES, Cause, Disk, DiskError};
-use crate::{GroupId, LogId, Mono, planted};
+use pinion_io::crypto::{Keys, Opener, Unopened};
+use pinion_io::disk::{BLOCK_BYTES, Cause, Disk, DiskError};
+use pinion_io::{Mono, planted};
 
 use super::background::{Background, build_segment};
 use super::batching::Batching;
@@ -20,6 +20,7 @@ use super::records::{Assembler, Record};
 use super::replay::{RecoveredGroup, Replay};
 use super::scan::{self, Chain, Found};
 use super::wal::{SegmentFile, Wal};
+use crate::{GroupId, LogId};
 
 /// What an open found.
 #[derive(Clone, Debug, Default)]

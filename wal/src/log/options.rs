@@ -1,6 +1,6 @@
 //! How a log is laid out and how it batches.
 
-use crate::disk::{Arena, BLOCK_BYTES};
+use pinion_io::disk::{Arena, BLOCK_BYTES};
 
 /// Buffers beside those in flight: the one that records are appended to, and one that is closed or kept for use.
 const SPARE_BUFFERS: usize = 2;

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::task::Poll;
 
-use crate::disk::BLOCK_BYTES;
+use pinion_io::disk::BLOCK_BYTES;
 
 /// Bytes of zeros for each block that the log writes.
 const LEAD_BYTES: u64 = BLOCK_BYTES as u64 * 5 / 4;

@@ -14,9 +14,8 @@
 
 use std::collections::VecDeque;
 
-use crate::Mono;
-use crate::disk::{Access, BLOCK_BYTES, Disk, DiskError};
-use crate::planted;
+use pinion_io::disk::{Access, BLOCK_BYTES, Disk, DiskError};
+use pinion_io::{Mono, planted};
 
 use super::background::{Background, Outcome, build_segment};
 use super::options::Options;

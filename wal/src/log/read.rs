@@ -8,10 +8,11 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-
-use crate::disk::{Access, AlignedBuf, Arena, BLOCK_BYTES, Disk, DiskError, DiskOp, Done, FileId, OpFuture};
-use crate::task::yield_now;
-use crate::{mapping, planted};
+use pinion_io::disk::{
+    Access, AlignedBuf, Arena, BLOCK_BYTES, Disk, DiskError, DiskOp, Done, FileId, OpFuture,
+};
+use pinion_io::task::yield_now;
+use pinion_io::{mapping, planted};
 
 use super::format::{self, Block, BlockHeader};
 use super::head::Head;

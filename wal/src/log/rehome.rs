@@ -11,14 +11,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pinion_io::collect::CollectTree as _;
+use pinion_io::disk::{Disk, DiskError};
+
 use super::error::{OpenError, Unwritable};
 use super::ids::HomeEpoch;
 use super::open::{Recovered, dir_of};
 use super::options::Options;
 use super::replay::RecoveredGroup;
 use super::wal::{EntryRef, Wal};
-use crate::collect::CollectTree as _;
-use crate::disk::{Disk, DiskError};
 use crate::{GroupId, LogId};
 
 /// Bytes that may wait in memory before the new log is synced.

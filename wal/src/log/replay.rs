@@ -281,7 +281,7 @@ impl Replay {
         let mut states = BTreeMap::new();
         let mut groups = BTreeMap::new();
         let mut accepted = self.accepted;
-        if accepted.0 > 0 && crate::planted::is("acceptance-for-ever") {
+        if accepted.0 > 0 && pinion_io::planted::is("acceptance-for-ever") {
             accepted = BlockNumber(u64::MAX);
         }
         let told =

@@ -13,14 +13,16 @@
 
 use std::collections::BTreeMap;
 
+use pinion_io::disk::BLOCK_BYTES;
+use pinion_io::planted;
+
 use super::format::{Block, BlockHeader};
 use super::group::{LossMark, NO_FILE};
 use super::head::Head;
 use super::ids::{BlockNumber, Epoch};
 use super::read::{Scanned, valid};
 use super::wal::Segment;
-use crate::disk::BLOCK_BYTES;
-use crate::{LogId, planted};
+use crate::LogId;
 
 /// A whole flush, or a place where records were lost.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 //! they go through memory in order, so the next block is asked for meanwhile: what a disk has just brought is in no cache.
 #![expect(unsafe_code, reason = "the instruction for CRC-32C is called after it was found to be there")]
 
-use crate::disk::BLOCK_BYTES;
+use pinion_io::disk::BLOCK_BYTES;
 
 use super::format::{SECTOR_BYTES, SECTORS};
 

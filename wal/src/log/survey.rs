@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::crypto::{Keys, Opener};
-use crate::disk::twin::{self, TwinError};
-use crate::{GroupId, LogId, LogIndex, Term};
+use pinion_io::crypto::{Keys, Opener};
+use pinion_io::disk::BLOCK_BYTES;
+use pinion_io::disk::twin::{self, TwinError};
 
 use super::encryption::open_body;
 use super::error::{Damage, OpenError};
@@ -20,7 +19,7 @@ use super::records::Assembler;
 use super::replay::RecoveredGroup;
 use super::scan::{self, Chain, Found};
 use super::wal::SegmentFile;
-use crate::disk::BLOCK_BYTES;
+use crate::{GroupId, LogId, LogIndex, Term};
 
 /// The name of the directory of a log, within the data directory.
 #[must_use]

@@ -1,9 +1,12 @@
+use pinion_io::Mono;
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::{Disk, OpKind, block_on};
+use pinion_testkit::crash::{Plan, Workload, fail_nth, flip, run};
+use pinion_testkit::disk::{Fault, Faults, Image, Pattern, Rule, SimDisk};
+
 use super::*;
-use crate::crash::{Plan, Workload, fail_nth, flip, run};
-use crate::disk::sim::{Fault, Faults, Image, Pattern, Rule, SimDisk};
-use crate::disk::{Disk, OpKind, block_on, direct::DirectDisk};
 use crate::log::background::{Background, Outcome};
-use crate::{GroupId, LogId, LogIndex, Mono, Term};
+use crate::{GroupId, LogId, LogIndex, Term};
 
 mod damage;
 mod encryption;
@@ -56,7 +59,12 @@ fn the_groups_of_the_oldest_segment_are_named_in_order() {
 /// The seed and the size of the random tests, and the command that replays one.
 fn plan(workload: Workload, seeds: u64, steps: usize) -> Plan {
     println!("{workload:?}");
-    Plan::new(workload, crate::seeds::seed(1), seeds * crate::seeds::size("PINION_SCALE", 1), steps)
+    Plan::new(
+        workload,
+        pinion_testkit::seeds::seed(1),
+        seeds * pinion_testkit::seeds::size("PINION_SCALE", 1),
+        steps,
+    )
 }
 
 /// D1, D4, D5: whatever a crash leaves, the acknowledged records are found and what was cut stays cut.
@@ -420,7 +428,7 @@ fn a_full_disk_is_told_and_recovered_from() {
         wal.flush(now, true);
         // The disk is faster than what is appended: a segment is built while another one fills.
         for _ in 0..4 {
-            crate::disk::Driver::drive(sim, &disk);
+            pinion_io::disk::Driver::drive(sim, &disk);
             wal.poll(now).unwrap();
         }
     };
@@ -480,7 +488,7 @@ fn a_full_disk_is_opened_and_truncated() {
             wal.flush(now, true);
             // The disk is faster than what is appended: a segment is built while another one fills.
             for _ in 0..4 {
-                crate::disk::Driver::drive(full, &disk);
+                pinion_io::disk::Driver::drive(full, &disk);
                 wal.poll(now).unwrap();
             }
         };
@@ -510,7 +518,7 @@ fn a_full_disk_is_opened_and_truncated() {
         for _ in 0..300 {
             now = now.plus_millis(5);
             wal.flush(now, true);
-            crate::disk::Driver::drive(&mut full, &disk);
+            pinion_io::disk::Driver::drive(&mut full, &disk);
             wal.poll(now).unwrap();
         }
         assert_eq!(wal.stable(), wal.appended(), "a hard state and truncation are durable");
@@ -526,7 +534,7 @@ fn no_deadline_stays_in_the_past() {
     let faults = Faults { capacity_bytes: Some(5 * options.segment_bytes), ..Faults::default() };
     let (disk, mut sim) = (Disk::new(), SimDisk::new(1, faults));
     let (mut wal, _) = block_on(&disk, &mut sim, None, reopened(&disk));
-    let seed = crate::seeds::seed(1);
+    let seed = pinion_testkit::seeds::seed(1);
     let mut rng = fastrand::Rng::with_seed(seed);
     let (mut now, mut index, mut full, mut recycled) = (Mono(0), 0, 0, 0);
     for step in 0..20_000 {
@@ -541,7 +549,7 @@ fn no_deadline_stays_in_the_past() {
         }
         full += u32::from(wal.writable().is_err());
         for _ in 0..rng.usize(..8) {
-            crate::disk::Driver::drive(&mut sim, &disk);
+            pinion_io::disk::Driver::drive(&mut sim, &disk);
         }
         // A turn that is asked for at a deadline does what it was asked for.
         for _ in 0..3 {
@@ -559,7 +567,7 @@ fn no_deadline_stays_in_the_past() {
     wal.append_hard_state(GroupId(1), HardState::default());
     wal.flush(now, true);
     while wal.poll(now).is_ok() {
-        crate::disk::Driver::drive(&mut sim, &disk);
+        pinion_io::disk::Driver::drive(&mut sim, &disk);
         wal.flush(now, true);
     }
     assert_eq!(wal.next_deadline(), None, "a log that has stopped asks for nothing");
@@ -710,7 +718,7 @@ fn every_planted_bug_is_caught() {
     let crashes = |workload, steps, every| move || run(&Plan { every, ..plan(workload, 3, steps) });
     let failures = || fail_nth(&Plan { every: 1, ..plan(Workload::Append, 4, 60) }, false);
     let flips = || flip(&Plan { every: 601, ..plan(Workload::Append, 2, 60) });
-    let checks: [(&str, &dyn Fn() -> crate::crash::Report); 8] = [
+    let checks: [(&str, &dyn Fn() -> pinion_testkit::crash::Report); 8] = [
         ("acknowledge-before-sync", &crashes(Workload::Append, 80, 1)),
         ("ignored-sync-error", &failures),
         ("retry-failed-sync", &failures),
@@ -721,9 +729,9 @@ fn every_planted_bug_is_caught() {
         ("torn-acknowledged-cut", &flips),
     ];
     for (bug, check) in checks {
-        crate::planted::plant(bug);
+        pinion_io::planted::plant(bug);
         let planted = check();
-        crate::planted::plant("");
+        pinion_io::planted::plant("");
         let clean = check();
         println!("{bug}: {} failures, the first: {:?}", planted.failures.len(), planted.failures.first());
         assert!(!planted.failures.is_empty(), "{bug} was not caught");
@@ -735,7 +743,7 @@ fn every_planted_bug_is_caught() {
 #[cfg(debug_assertions)]
 #[test]
 fn a_full_disk_that_poisons_is_caught() {
-    crate::planted::assert_caught(
+    pinion_io::planted::assert_caught(
         "full-disk-poisons",
         &[
             "log::tests::a_full_disk_is_told_and_recovered_from",
@@ -748,9 +756,15 @@ fn a_full_disk_that_poisons_is_caught() {
 #[cfg(debug_assertions)]
 #[test]
 fn damage_that_is_not_told_is_caught() {
-    crate::planted::assert_caught("torn-acknowledged-cut", &["log::tests::no_vote_is_forgotten_in_silence"]);
-    crate::planted::assert_caught("acceptance-for-ever", &["log::tests::damage_after_an_acceptance_is_told"]);
-    crate::planted::assert_caught(
+    pinion_io::planted::assert_caught(
+        "torn-acknowledged-cut",
+        &["log::tests::no_vote_is_forgotten_in_silence"],
+    );
+    pinion_io::planted::assert_caught(
+        "acceptance-for-ever",
+        &["log::tests::damage_after_an_acceptance_is_told"],
+    );
+    pinion_io::planted::assert_caught(
         "unreadable-refuses-the-log",
         &["log::tests::an_unreadable_sector_is_damage_of_its_place"],
     );

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use crate::disk::{AlignedBuf, Arena, Disk, FileId, MailboxId, OpId};
-use crate::{GroupId, LogId, LogIndex, Mono, Term};
+use pinion_io::Mono;
+use pinion_io::disk::{AlignedBuf, Arena, Disk, FileId, MailboxId, OpId};
 
 use super::background::Background;
 use super::batching::Batching;
@@ -16,6 +16,7 @@ use super::group::{GroupState, Groups, HardState, References};
 use super::head::Head;
 use super::ids::{Address, BlockNumber, Epoch, HomeEpoch, Incarnation, Position, Start};
 use super::options::Options;
+use crate::{GroupId, LogId, LogIndex, Term};
 
 /// A record is not split when less than this of it would fit.
 const FRAGMENT_BYTES_MIN: usize = 256;
@@ -403,7 +404,7 @@ impl Wal {
         if self.open.is_some() {
             return;
         }
-        let flush_blocks = (self.options.flush_bytes_max / crate::disk::BLOCK_BYTES) as u64;
+        let flush_blocks = (self.options.flush_bytes_max / pinion_io::disk::BLOCK_BYTES) as u64;
         let worth = flush_blocks.min(self.options.segment_blocks() / 16).max(1);
         let rotate = !self.current || self.blocks_left() < worth;
         if rotate {

@@ -1,6 +1,6 @@
 //! Which slot a choice belongs to.
 
-use pinion_shard::Slot;
+use pinion_state::Slot;
 
 use crate::load::LoadError;
 use crate::load::inquiry::Inquiry;

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Mutex;
 
 use clap::Parser;
-use pinion_shard::{SLOT_COUNT, Slot};
+use pinion_state::{SLOT_COUNT, Slot};
 
 use super::{Clients, Next, Slots, Topology, Value};
 use crate::load::fake::{Act, Request, serve_on};

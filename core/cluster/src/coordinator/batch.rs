@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_shard::transaction::{Abort, Footprint, Link, Session, Terms, await_locks, postpone};
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::transaction::{Abort, Footprint, Link, Session, Terms, await_locks, postpone};
 
 use super::pipelines::has_exceeded_limit;
 use super::{Client, Job, Program, Suspects};

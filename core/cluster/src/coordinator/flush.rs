@@ -2,10 +2,11 @@
 
 use std::rc::Rc;
 
-use pinion_shard::operation::keyspace::Write;
-use pinion_shard::operation::{Encode, OperationBuf};
-use pinion_shard::transaction::{Abort, Footprint, Link, Session};
-use pinion_shard::{Command, GroupId, Keyspace, ReplyError};
+use pinion_state::operation::keyspace::Write;
+use pinion_state::operation::{Encode, OperationBuf};
+use pinion_state::transaction::{Abort, Footprint, Link, Session};
+use pinion_state::{Command, Keyspace, ReplyError};
+use pinion_wal::GroupId;
 
 use super::{Job, Program, Run};
 

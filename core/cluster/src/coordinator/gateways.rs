@@ -3,15 +3,15 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use pinion_shard::operation::{Encode as _, OperationBuf, Sequence, record};
-use pinion_shard::part::{Part, parts};
-use pinion_shard::transaction::{Abort, Footprint, Link, Session};
-use pinion_shard::{Key, REDIS_KEYSPACE, ReplyError};
+use pinion_state::operation::{Encode as _, OperationBuf, Sequence, record};
+use pinion_state::part::{Part, parts};
+use pinion_state::transaction::{Abort, Footprint, Link, Session};
+use pinion_state::{Key, REDIS_KEYSPACE, ReplyError};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::snapshot::{array, reply};
 use super::{Job, Program, Run};
-use crate::cluster::objects::Objects;
+use crate::routing::objects::Objects;
 
 /// PINION RESOURCES lists this many names of each kind.
 const NAMES_MAX: u64 = 1000;

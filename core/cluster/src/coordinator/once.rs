@@ -6,11 +6,11 @@
 
 use std::rc::Rc;
 
-use pinion_shard::operation::keyspace::{Query, Write};
-use pinion_shard::operation::{Argument, Encode, Sequence};
-use pinion_shard::part::{Part, array_items, reply_of};
-use pinion_shard::transaction::{Abort, Link, Session};
-use pinion_shard::{Command, Expire, Key, Keyspace, Read, Reply, ReplyError, SYSTEM_DATABASE, SetWhen};
+use pinion_state::operation::keyspace::{Query, Write};
+use pinion_state::operation::{Argument, Encode, Sequence};
+use pinion_state::part::{Part, array_items, reply_of};
+use pinion_state::transaction::{Abort, Link, Session};
+use pinion_state::{Command, Expire, Key, Keyspace, Read, Reply, ReplyError, SYSTEM_DATABASE, SetWhen};
 
 use super::{Job, Preparation, Program, Run};
 

@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use pinion_shard::operation::Encode;
-use pinion_shard::operation::keyspace::Query;
-use pinion_shard::transaction::{Footprint, Link, Peekable, Session, peek};
-use pinion_shard::{Key, Keyspace, List, Read};
+use pinion_state::operation::Encode;
+use pinion_state::operation::keyspace::Query;
+use pinion_state::transaction::{Footprint, Link, Peekable, Session, peek};
+use pinion_state::{Key, Keyspace, List, Read};
 use rustc_hash::FxHashMap;
 
 use super::batch::{Batch, Verdict};

@@ -5,9 +5,9 @@
 //! | after a job has failed, the later writes are refused | what takes effect is a prefix of the pipeline (T15) |
 //! | no job starts while its client has many unread replies | the size of a reply shows only after the job has run |
 
-use pinion_shard::part::{Part, parts};
-use pinion_shard::{CoreId, ReplyError};
-use pinion_wal::{Mono, planted};
+use pinion_io::{Mono, planted};
+use pinion_state::part::{Part, parts};
+use pinion_state::{CoreId, ReplyError};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{Client, Coordinator, Finished, Lane};

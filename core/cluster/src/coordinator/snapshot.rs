@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use pinion_command::command::SnapshotAsk;
-use pinion_shard::part::Part;
-use pinion_shard::snapshot::{self, Refusal};
-use pinion_shard::transaction::{Abort, Footprint, Link, Session};
+use pinion_command::SnapshotAsk;
+use pinion_state::part::Part;
+use pinion_state::snapshot::{self, Refusal};
+use pinion_state::transaction::{Abort, Footprint, Link, Session};
 
 use super::{Job, Program, Run};
-use crate::cluster::objects::Objects;
+use crate::routing::objects::Objects;
 
 pub(super) fn reply<'p>(parts: impl IntoIterator<Item = Part<'p>>) -> Vec<u8> {
     let mut reply = Vec::new();
@@ -67,7 +67,7 @@ impl Job {
     pub fn of_snapshot(link: &Link, objects: &Objects, ask: SnapshotAsk) -> Self {
         let (mut declared, mut bytes) = (Footprint::default(), size_of::<SnapshotAsk>());
         match &ask {
-            SnapshotAsk::Cut if pinion_wal::planted::is("cut-without-locks") => {}
+            SnapshotAsk::Cut if pinion_io::planted::is("cut-without-locks") => {}
             SnapshotAsk::Cut => link.groups().iter().for_each(|&group| declared.add_group(group)),
             SnapshotAsk::Read { from, .. } => bytes += from.len(),
             SnapshotAsk::Blob { id, bytes } => return Self::of_blob(objects, *id, bytes.clone()),

@@ -6,11 +6,12 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use pinion_shard::operation::Encode as _;
-use pinion_shard::operation::transaction::ListPins;
-use pinion_shard::transaction::{Abort, Footprint, Link};
-use pinion_shard::{GroupId, ReplyError};
-use pinion_wal::{Mono, planted};
+use pinion_io::{Mono, planted};
+use pinion_state::ReplyError;
+use pinion_state::operation::Encode as _;
+use pinion_state::operation::transaction::ListPins;
+use pinion_state::transaction::{Abort, Footprint, Link};
+use pinion_wal::GroupId;
 
 /// An attempt that fails sooner has held its locks only briefly.
 const LONG_WAIT_MS: u64 = 500;

@@ -3,9 +3,9 @@
 //! A departure holds independent reads first, then the write batches. A read that must observe a
 //! write of the same turn is stored after the batch of that write.
 
-use pinion_shard::operation::Operation;
-use pinion_shard::{BatchBuf, BatchBuilder, Command, CoreId, GroupId, Keyspace, NodeId, Origin, Read};
-
+use pinion_state::operation::Operation;
+use pinion_state::{BatchBuf, BatchBuilder, Command, CoreId, Keyspace, NodeId, Origin, Read};
+use pinion_wal::GroupId;
 use rustc_hash::FxHashMap;
 
 use super::flight::{Flights, Recipient};
@@ -300,7 +300,7 @@ impl Departure {
 
 #[cfg(test)]
 mod tests {
-    use pinion_shard::{Batch, Expire, Key, REDIS_KEYSPACE, SetWhen};
+    use pinion_state::{Batch, Expire, Key, REDIS_KEYSPACE, SetWhen};
 
     use super::*;
     use crate::exchange::message::{Item, Message};

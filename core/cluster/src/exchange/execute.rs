@@ -5,14 +5,16 @@
 
 use std::collections::VecDeque;
 
-use pinion_host::observe::stages::Stage;
-use pinion_shard::{BatchBuf, CoreId, Freshness, GroupId, Read, Reply, ReplyError, ReplyTo};
-use pinion_wal::planted;
+use pinion_io::planted;
+use pinion_metrics::stages::Stage;
+use pinion_shard::Freshness;
+use pinion_state::{BatchBuf, CoreId, Read, Reply, ReplyError, ReplyTo};
+use pinion_wal::GroupId;
 
 use super::depart::OpenBatch;
 use super::message::{Item, Items, ReadAfter};
 use super::{Collector, Context};
-use crate::cluster::owner::Owner;
+use crate::routing::owner::Owner;
 
 /// Reads of a portion, or of siblings in a turn, that may look at every byte of the longest value.
 pub const SCANS_MAX: usize = 8;

@@ -6,9 +6,10 @@
 
 use std::fmt::Debug;
 
-use pinion_host::observe::stages::{Stage, Trail};
-use pinion_shard::Reply;
-use pinion_wal::{GroupId, Mono};
+use pinion_io::Mono;
+use pinion_metrics::stages::{Stage, Trail};
+use pinion_state::Reply;
+use pinion_wal::GroupId;
 
 use super::retry::Retries;
 

@@ -7,23 +7,22 @@
 //! When a link closes, its requests fail: reads with `TryAgain`, and writes with `Unknown`, because
 //! they may have executed. [`Retries`] then sends them again. The link to an unresponsive node closes early if it loses a leadership.
 
-use pinion_command::budget::ledger::OVERDRAFT_BYTES_MAX;
-use pinion_host::{Event, Inbox, Outbox};
-use pinion_shard::peer::Frame;
-use pinion_shard::{
-    Batch, CoreId, FIRST_DATA_GROUP, GroupId, NodeId, Origin, Read, Reply, ReplyError, ReplyTo, Term,
-};
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_runtime::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_runtime::{Event, Inbox, Outbox};
+use pinion_shard::consensus::peer::Frame;
+use pinion_state::{Batch, CoreId, FIRST_DATA_GROUP, NodeId, Origin, Read, Reply, ReplyError, ReplyTo};
+use pinion_wal::{GroupId, Term};
 
 use super::message::{self, Item, Items, Nonsense};
 use super::parking::{Parking, Returned};
 use super::retry::Retries;
 use super::{Collector, Context};
-use crate::cluster::owner::Owner;
-use crate::cluster::peering::{Peering, Place};
-use crate::cluster::peers::Neighbours;
-use crate::cluster::peers::breaker::Breaker;
-use crate::cluster::peers::links::{Links, News};
+use crate::routing::owner::Owner;
+use crate::routing::peering::{Peering, Place};
+use crate::routing::peers::Neighbours;
+use crate::routing::peers::breaker::Breaker;
+use crate::routing::peers::links::{Links, News};
 
 /// What a node owed when it lost a leadership is waited for so many milliseconds, also if it is heard: the core that has the request may
 /// stand still beside the one that speaks. A leader that runs gives a write up sooner.

@@ -2,14 +2,17 @@
 
 use std::rc::{Rc, Weak};
 
-use pinion_shard::operation::Operation;
-use pinion_shard::transaction::{
+use pinion_lsm::Timestamp;
+use pinion_shard::Groups;
+use pinion_state::operation::Operation;
+use pinion_state::transaction::{
     AppendedRows, LentRows, Link, LocalGroups, RECORD_KEYSPACE, Request, TransactionId,
 };
-use pinion_shard::{BatchBuilder, GroupId, Groups, Origin, Timestamp};
+use pinion_state::{BatchBuilder, Origin};
+use pinion_wal::GroupId;
 
 use super::{Collector, Context, Exchange};
-use crate::cluster::owner::Owner;
+use crate::routing::owner::Owner;
 
 struct Local<'a, C: Collector> {
     state: &'a mut Exchange,

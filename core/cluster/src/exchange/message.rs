@@ -28,15 +28,18 @@
 
 mod subject;
 
-use pinion_host::observe::stages::{MARK_COUNT, Trail};
-use pinion_shard::catalog::FIRST_EPOCH;
-use pinion_shard::operation::Operation;
-use pinion_shard::{CoreId, Freshness, GroupId, Identity, Read, Reply, ReplyError, Role, Timestamp};
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_lsm::Timestamp;
+use pinion_metrics::stages::{MARK_COUNT, Trail};
+use pinion_shard::Freshness;
+use pinion_state::catalog::FIRST_EPOCH;
+use pinion_state::operation::Operation;
+use pinion_state::{CoreId, Identity, Read, Reply, ReplyError, Role};
+use pinion_wal::GroupId;
 pub use subject::Subject;
 
 use super::parking::{Park, Parking, Supply};
-pub use crate::cluster::owner::ReadAfter;
+pub use crate::routing::owner::ReadAfter;
 
 const REQUESTS: u8 = 1;
 const REPLIES: u8 = 2;
@@ -251,7 +254,7 @@ impl<'a> Items<'a> {
             return Ok(None);
         }
         match self.item().ok_or(Nonsense)? {
-            Item::Reply { reply: Reply::Nested(bytes), .. } if !pinion_shard::part::is_sound(bytes) => {
+            Item::Reply { reply: Reply::Nested(bytes), .. } if !pinion_state::part::is_sound(bytes) => {
                 Err(Nonsense)
             }
             _ if self.freshness.is_some() => Err(Nonsense),
@@ -590,7 +593,7 @@ pub fn put_nudge(out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use pinion_shard::Key;
+    use pinion_state::Key;
 
     use super::*;
 
@@ -631,7 +634,7 @@ mod tests {
         let mut bytes = Vec::new();
         begin_replies(&mut bytes);
         let mut trail = Trail::default();
-        trail.mark(pinion_host::observe::stages::Stage::Route, 77);
+        trail.mark(pinion_metrics::stages::Stage::Route, 77);
         put_trail(&mut bytes, 5, &trail);
         for &reply in &replies {
             put_reply(&mut bytes, 5, 6, reply);

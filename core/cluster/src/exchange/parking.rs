@@ -14,21 +14,21 @@ mod queues;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_shard::operation::{Argument, Operation, OperationBuf};
-use pinion_shard::part::{Part, parts};
-use pinion_shard::{
-    Batch, BatchBuilder, CoreId, GroupId, Identity, Keyspace, Kind, Origin, Read, Reply, ReplyError, ReplyTo,
-    Term,
+use pinion_io::{Mono, planted};
+use pinion_state::operation::{Argument, Operation, OperationBuf};
+use pinion_state::part::{Part, parts};
+use pinion_state::{
+    Batch, BatchBuilder, CoreId, Identity, Keyspace, Kind, Origin, Read, Reply, ReplyError, ReplyTo,
 };
-use pinion_wal::{Mono, planted};
+use pinion_wal::{GroupId, Term};
 use queues::{Queues, Requester, State};
 
 use super::depart::After;
 use super::flight::{Flights, Recipient};
 use super::{Collector, Context, Exchange, message};
-use crate::cluster::Cluster;
-use crate::cluster::owner::Owner;
-use crate::cluster::route::{Route, Routes};
+use crate::routing::Cluster;
+use crate::routing::owner::Owner;
+use crate::routing::route::{Route, Routes};
 
 /// A leader holds a request this long. The sender then sends it again, with the same ticket.
 const PARK_MILLIS: u64 = 3_000;
@@ -417,7 +417,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     }
 
     /// Drops the requests of a guest that has disconnected, on every core.
-    pub(super) fn forget_guest(&mut self, guest: CoreId, outbox: &mut pinion_host::Outbox) {
+    pub(super) fn forget_guest(&mut self, guest: CoreId, outbox: &mut pinion_runtime::Outbox) {
         let mut item = Vec::new();
         message::put_parking(&mut item, GroupId(0), 0, &Parking::Leave);
         for core in (0..self.state.cores).map(CoreId) {

@@ -7,14 +7,14 @@ mod guests;
 mod trails;
 
 use guests::Guests;
-use pinion_command::budget::ledger::Transit;
-use pinion_host::Outbox;
-use pinion_host::observe::stages::Trail;
-use pinion_shard::{CoreId, Milestone, Reply, ReplyError, ReplyTo};
+use pinion_metrics::stages::Trail;
+use pinion_runtime::Outbox;
+use pinion_runtime::budget::ledger::Transit;
+use pinion_state::{CoreId, Milestone, Reply, ReplyError, ReplyTo};
 
 use super::message;
 use super::parking::Returned;
-use crate::cluster::peers::is_guest;
+use crate::routing::peers::is_guest;
 
 /// A message up to this size always has room, so that large replies do not fail short reads.
 const SHORT_MESSAGE_BYTES: usize = 16 << 10;

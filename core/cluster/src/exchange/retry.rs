@@ -18,14 +18,15 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use pinion_shard::{GroupId, Identity, Reply, Role};
-use pinion_wal::{Mono, planted};
+use pinion_io::{Mono, planted};
+use pinion_state::{Identity, Reply, Role};
+use pinion_wal::GroupId;
 use reads::{KeptReads, WithheldRead};
 use rustc_hash::FxHashMap;
 use writes::Stream;
 
 use super::flight::Recipient;
-use crate::cluster::route::Routes;
+use crate::routing::route::Routes;
 
 /// An identity outlives `request-timeout` by this long. It covers errors in the estimate of the oracle's time.
 const IDENTITY_MARGIN_MS: u64 = 600_000;

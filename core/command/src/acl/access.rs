@@ -1,9 +1,9 @@
 //! The access control state of one core.
 
-use pinion_wal::planted;
+use pinion_io::planted;
+use pinion_mesh::publish::Seen;
 
 use super::{Log, Passwords, Users};
-use crate::mesh::publish::Seen;
 
 /// One core's snapshot of the users, its ACL log and its password generator.
 pub struct Access {

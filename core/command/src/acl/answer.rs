@@ -1,5 +1,7 @@
 //! Answers of ACL that come from the users alone.
 
+use pinion_protocol::resp::{Encoder, Request, parse_i64};
+
 use super::catalog::{CATEGORY_COUNT, Category, served_in};
 use super::genpass::{BITS, Passwords};
 use super::identity::Identity;
@@ -7,8 +9,10 @@ use super::log::Denial;
 use super::selector::{Denied, Selector};
 use super::user::User;
 use super::users::Users;
-use crate::command::{AclAsk, CommandError, acl_help, find, text};
-use crate::protocol::resp::{Encoder, Request, parse_i64};
+use crate::action::AclAsk;
+use crate::error::{CommandError, text};
+use crate::local::acl_help;
+use crate::parse::find;
 
 /// Longest part of a name that an error repeats.
 const QUOTED_BYTES_MAX: usize = 128;

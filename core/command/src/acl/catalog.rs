@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use pinion_wal::collect::CollectTree as _;
+use pinion_io::collect::CollectTree as _;
 
 use super::redis;
-use crate::command::{Spec, TABLE};
+use crate::family::TABLE;
+use crate::table::Spec;
 
 /// The categories of Redis 7.0, in its order. [`Category::all`] has more.
 pub const CATEGORIES: [&str; 21] = [
@@ -223,7 +224,7 @@ pub(super) fn find(name: &[u8]) -> Option<Bit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Label;
+    use crate::Label;
 
     /// What is judged is the command that is counted, and has the categories that Redis gives it.
     #[test]

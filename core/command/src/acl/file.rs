@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use pinion_protocol::text::excerpt;
+
 use super::rule::{RuleError, RulesError, joined};
 use super::selector::has_blanks;
 use super::user::User;
-use crate::protocol::text::excerpt;
 
 /// Parsing stops after this many invalid lines.
 const ERRORS_MAX: usize = 10;

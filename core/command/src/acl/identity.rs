@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pinion_wal::planted;
+use pinion_io::planted;
 
 use super::user::User;
 use super::users::Users;

@@ -1,8 +1,8 @@
 //! What is wrong with a rule, in the words of the oracle, and how rules are put together from arguments.
 
-use pinion_shard::limits::PATTERN_BYTES_MAX;
+use pinion_state::limits::PATTERN_BYTES_MAX;
 
-use crate::command::text;
+use crate::error::text;
 
 /// Why a rule is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

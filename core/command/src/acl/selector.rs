@@ -1,16 +1,17 @@
 //! Commands together with the keys and channels that they may be used with.
 
 use indexmap::IndexMap;
-use pinion_shard::glob_matches;
-use pinion_shard::limits::PATTERN_BYTES_MAX;
-use pinion_wal::planted;
+use pinion_io::planted;
+use pinion_protocol::resp::Request;
+use pinion_state::glob_matches;
+use pinion_state::limits::PATTERN_BYTES_MAX;
 use rustc_hash::FxBuildHasher;
 
 use super::catalog::{self, Bit, Category, Known, Use};
 use super::commands::Commands;
 use super::rule::RuleError;
-use crate::command::{Spec, used_flags};
-use crate::protocol::resp::Request;
+use crate::table::Spec;
+use crate::usage::used_flags;
 
 /// What a request may not do. The greater one says more, and is told when several selectors refuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,4 @@
-//! Converts users and access keys to and from the [accounts](pinion_shard::accounts) that a cluster shares.
+//! Converts users and access keys to and from the [accounts](pinion_shard::register::accounts) that a cluster shares.
 //!
 //! The value of a user is its root rules, and one more line per selector. The value of a key is its secret and the
 //! name of its user. Names and rules may hold any bytes, so each byte is stored as the character with its number.
@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use pinion_gateway::access::AccessKeys;
-use pinion_shard::accounts::{Accounts, Changes, DEFAULT_USER, Effect, Files, KEY, Scope, Secret, USER};
+use pinion_state::catalog::accounts::{
+    Accounts, Changes, DEFAULT_USER, Effect, Files, KEY, Scope, Secret, USER,
+};
 
 use super::hash::Hash;
 use super::user::User;
@@ -53,7 +55,7 @@ pub fn install(users: &Users, accounts: &Accounts, files: &Files, has_lease: boo
         }
         let continues = old.is_some_and(|old| {
             let has_same_login = old.has_passwords_of(&new) && old.is_enabled() == new.is_enabled();
-            let was_current = has_lease && known > 0 || pinion_wal::planted::is("stale-login-kept");
+            let was_current = has_lease && known > 0 || pinion_io::planted::is("stale-login-kept");
             (known == 0 || entry.created <= known) && (was_current || has_same_login)
         });
         Some((new.into(), continues))
@@ -135,8 +137,8 @@ pub fn find_key(accounts: &Accounts, id: &str) -> Option<[String; 2]> {
 
 #[cfg(test)]
 mod tests {
-    use pinion_shard::accounts::Edit;
-    use pinion_shard::members::Level;
+    use pinion_state::catalog::accounts::Edit;
+    use pinion_state::members::Level;
 
     use super::*;
 

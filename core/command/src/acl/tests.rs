@@ -1,8 +1,9 @@
 //! Who may do what, decided without a connection.
 
+use pinion_protocol::resp::{Arguments, Limits, Next, Parser, Request};
+
 use super::*;
-use crate::command::{CommandError, TABLE, find, resolve};
-use crate::protocol::resp::{Arguments, Limits, Next, Parser, Request};
+use crate::{CommandError, TABLE, find, resolve};
 
 /// The default user and one more, with these rules.
 fn users(rules: &str) -> Users {
@@ -340,7 +341,7 @@ fn many_rules_keep_their_order_and_lose_their_duplicates() {
 #[cfg(debug_assertions)]
 #[test]
 fn bugs_of_permissions_are_caught() {
-    use pinion_wal::planted::assert_caught;
+    use pinion_io::planted::assert_caught;
 
     assert_caught("only-the-first-key-checked", &["acl::tests::every_key_of_a_request_is_checked"]);
     assert_caught("selectors-add-up", &["acl::tests::selectors_do_not_add_up"]);

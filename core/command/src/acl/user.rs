@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use pinion_wal::planted;
+use pinion_io::planted;
+use pinion_protocol::resp::{OwnedRequest, Request};
 
 use super::catalog::Bit;
 use super::hash::Hash;
 use super::rule::RuleError;
 use super::selector::{Denied, Selector};
-use crate::command::{CommandId, Label, Spec, find};
-use crate::protocol::resp::{OwnedRequest, Request};
+use crate::label::Label;
+use crate::lookup::CommandId;
+use crate::parse::find;
+use crate::table::Spec;
 
 /// Whether payloads of RESTORE are looked through; kept and shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use pinion_io::planted;
 
 use super::Blobs;
 use super::peer::Verb;
 use super::roster::POLL_MS;
-use crate::planted;
 
 /// A probe deletes this blob, which never exists. That reaches the disk, and release 0.2 answers it too.
 pub(super) const PROBE_ID: u128 = 0;

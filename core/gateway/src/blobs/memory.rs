@@ -7,10 +7,10 @@ use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use pinion_io::collect::CollectTree as _;
 
 use super::format::section_of;
 use super::{Blobs, Call, Cluster, File, Health, Member, Options, Placement, View, Volume};
-use crate::collect::CollectTree as _;
 use crate::store::{Error, Store};
 
 /// The grace period of simulated nodes.

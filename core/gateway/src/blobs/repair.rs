@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use pinion_io::planted;
 
 use super::download::CopyError;
 use super::format::{
@@ -20,7 +21,6 @@ use super::ranking::Ranking;
 use super::roster::{self, POLL_MS, Pass, Roster};
 use super::{Blobs, File};
 use crate::codec::encode;
-use crate::planted;
 use crate::store::{Error, Range, Step};
 
 /// The pause after a pass that has left nothing to do.

@@ -5,6 +5,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures_util::future::{Either, join, select};
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt as _};
+use pinion_io::planted;
 
 use super::collect::LEASE_MS;
 use super::format::{
@@ -13,7 +14,6 @@ use super::format::{
 use super::ranking::Ranking;
 use super::{Blob, Blobs, roster};
 use crate::codec::encode;
-use crate::planted;
 use crate::store::{Error, Step, Transaction};
 
 /// How long a chunk waits for a further holder after a majority has it.

@@ -206,7 +206,7 @@ impl AsyncWrite for Masked {
 #[cfg(test)]
 mod tests {
     use futures_util::future::join;
-    use pinion_wal::fuzz::{Rounds, scribble};
+    use pinion_testkit::fuzz::{Rounds, scribble};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use pinion_io::collect::CollectTree as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::fault::{Code, Fault, Result};
 use super::layout::Queue;
-use crate::collect::CollectTree as _;
 
 pub const ACCOUNT: &str = "000000000000";
 pub const DELAY_S_MAX: u64 = 900;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest as _, Md5};
+use pinion_io::collect::CollectTree as _;
 use ring::digest;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -14,7 +15,6 @@ use super::claim::Delivery;
 use super::fault::{Code, Fault, Result};
 use super::layout::{Attribute, Message, id_of};
 use super::wire::{in_range, is_xml_char};
-use crate::collect::CollectTree as _;
 use crate::signature::hex;
 
 const ATTRIBUTES_MAX: usize = 10;

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use pinion_io::collect::CollectTree as _;
+
 use super::Sqs;
 use super::fault::Result;
 use super::layout::{
@@ -12,7 +14,6 @@ use super::layout::{
     by_number, id_of,
 };
 use super::partition::{Edit, Open, value_of};
-use crate::collect::CollectTree as _;
 use crate::store::Record;
 
 /// How long a deduplication id or a receive attempt id is remembered, in milliseconds.

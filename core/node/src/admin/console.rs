@@ -39,7 +39,7 @@ use hyper::body::Incoming;
 use hyper::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION};
 use hyper::{Method, Request, Response, StatusCode};
 use pinion_command::acl::Users;
-use pinion_command::mesh::publish::Published;
+use pinion_mesh::publish::Published;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use pinion_host::observe::board::{Board, Conditions, Health};
-use pinion_host::observe::figures::CoreFigures;
-use pinion_shard::{Condition, FIRST_DATA_GROUP, NodeId, Outage};
+use pinion_metrics::board::{Board, Conditions, Health};
+use pinion_metrics::figures::CoreFigures;
+use pinion_shard::{Condition, Outage};
+use pinion_state::{FIRST_DATA_GROUP, NodeId};
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pinion_host::observe::vitals::Figures;
+use pinion_metrics::vitals::Figures;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};
 use prometheus_client::metrics::counter::ConstCounter;

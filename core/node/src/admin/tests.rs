@@ -1,8 +1,9 @@
-use pinion_host::observe::board::{Board, Health};
-use pinion_host::observe::figures::{BOUNDS_MICROS, CoreFigures};
-use pinion_host::observe::metrics::Counters;
-use pinion_host::observe::stages::{STAGES, Stages, Trail};
-use pinion_shard::{GroupId, Load, RangeLoad};
+use pinion_metrics::board::{Board, Health};
+use pinion_metrics::counters::Counters;
+use pinion_metrics::figures::{BOUNDS_MICROS, CoreFigures};
+use pinion_metrics::stages::{STAGES, Stages, Trail};
+use pinion_shard::{Load, RangeLoad};
+use pinion_wal::GroupId;
 
 use super::labels::{CODES_MAX, CORES_MAX, GROUPS_MAX, OTHER, bounded};
 use super::text::COUNTERS_SHOWN;

@@ -5,12 +5,12 @@ mod storage;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use pinion_host::observe::figures::{BOUNDS_MICROS, CoreFigures, Distribution};
-use pinion_host::observe::metrics::Kind::{Now, Total};
-use pinion_host::observe::metrics::{Counters, Kind};
-use pinion_host::observe::series::{SOCKET_WAITS, TRANSACTION_STAGES};
-use pinion_host::observe::stages::STAGES;
-use pinion_host::observe::stalls::CLASSES;
+use pinion_metrics::counters::Counters;
+use pinion_metrics::counters::Kind::{self, Now, Total};
+use pinion_metrics::figures::{BOUNDS_MICROS, CoreFigures, Distribution};
+use pinion_metrics::series::{SOCKET_WAITS, TRANSACTION_STAGES};
+use pinion_metrics::stages::STAGES;
+use pinion_metrics::stalls::CLASSES;
 use pinion_shard::{Load, RangeLoad, ReplicaStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{

@@ -1,7 +1,7 @@
 //! The part of the setting `memory` that the gateways get.
 
+use pinion_config::Config;
 use pinion_gateway::pool::Pool;
-use pinion_host::config::Config;
 
 use super::quota::{CONNECTIONS_MAX, threads_wanted};
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pinion_command::acl::{User, Users, shared};
-use pinion_command::mesh::publish::Published;
+use pinion_config::Live;
 use pinion_gateway::access::{AccessKeys, Caller, Directory, Right};
-use pinion_host::config::Live;
-use pinion_host::host::linux::Siblings;
-use pinion_shard::accounts::KEY;
-use pinion_shard::members::Register;
+use pinion_mesh::publish::Published;
+use pinion_runtime::linux::Siblings;
+use pinion_shard::register::Register;
+use pinion_state::catalog::accounts::KEY;
 
 use super::host::Boxed;
 

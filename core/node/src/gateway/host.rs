@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use pinion_gateway::pool::Pool;
 use pinion_gateway::store::{Error, Host, Record, Signals, Step, Turns};
-use pinion_shard::Key;
-use pinion_shard::members::Register;
+use pinion_shard::register::Register;
+use pinion_state::Key;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tokio::sync::Notify;
 

@@ -2,10 +2,10 @@
 
 use std::io::{self, ErrorKind};
 
-use pinion_command::protocol::resp::Protocol;
-use pinion_command::protocol::resp::reply::{Framer, Token};
 use pinion_gateway::pool::Reservation;
-use pinion_host::host::linux::{Pipe, Pipes};
+use pinion_protocol::resp::Protocol;
+use pinion_protocol::resp::reply::{Framer, Token};
+use pinion_runtime::linux::{Pipe, Pipes};
 
 /// The strings and integers of a reply, or its error.
 pub(super) type Reply = Result<Vec<Vec<u8>>, String>;

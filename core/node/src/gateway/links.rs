@@ -5,10 +5,10 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use pinion_command::mesh::publish::Published;
+use pinion_config::Live;
 use pinion_gateway::pool::Reservation;
-use pinion_host::config::Live;
-use pinion_host::host::linux::{Pipes, Siblings};
+use pinion_mesh::publish::Published;
+use pinion_runtime::linux::{Pipes, Siblings};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::{spawn_local, yield_now};
 

@@ -1,6 +1,6 @@
 //! Divides the open file limit and `maxclients` among the gateways and their threads.
 
-use pinion_host::config::Config;
+use pinion_config::Config;
 
 /// The client connections of a thread.
 pub(super) const CONNECTIONS_MAX: usize = 1024;

@@ -1,9 +1,9 @@
 //! Translates between the requests of a gateway and the operations on records.
 
 use pinion_gateway::store::{Error, Range, Record, Step};
-use pinion_shard::Key;
-use pinion_shard::operation::record::{self, ReadRecords, WriteRecords};
-use pinion_shard::operation::{Encode, OperationBuf, Sequence};
+use pinion_state::Key;
+use pinion_state::operation::record::{self, ReadRecords, WriteRecords};
+use pinion_state::operation::{Encode, OperationBuf, Sequence};
 
 /// The operation that executes some steps.
 #[must_use]

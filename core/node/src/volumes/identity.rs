@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use pinion_wal::collect::CollectTree as _;
+use pinion_io::collect::CollectTree as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -49,7 +49,7 @@ impl Record {
     /// An independent copy has no record, because the volumes still belong to its original.
     pub fn load(data_dir: &Path) -> Result<Option<Self>, String> {
         let is_copy = fs::symlink_metadata(data_dir.join(WITNESS)).is_ok_and(|it| it.is_file());
-        if is_copy && !pinion_wal::planted::is("copy-takes-volumes") {
+        if is_copy && !pinion_io::planted::is("copy-takes-volumes") {
             Ok(None)
         } else {
             load(&data_dir.join(RECORD))
@@ -186,7 +186,7 @@ impl Identities {
         let ignored = [MARKER, &temporary(MARKER), "lost+found"].map(std::ffi::OsString::from);
         let content = names.iter().find(|name| !ignored.contains(name));
         // An empty data directory may be a missing mount, and its node may still count on this volume.
-        let has_node = Path::new(&self.data_dir).join(pinion_shard::layout::FILE).exists();
+        let has_node = Path::new(&self.data_dir).join(pinion_state::layout::FILE).exists();
         let is_own = |marker: &Marker| marker.data_dir == self.data_dir && (marker.start == 0 || has_node);
         match (marker, content) {
             (Some(marker), _) if content.is_some() || !is_own(marker) => Err(format!(

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use pinion_wal::disk::volumes::{Volumes, is_segment, is_target_name, split_target};
+use pinion_io::disk::volumes::{Volumes, is_segment, is_target_name, split_target};
 
 use super::sync_dir;
 
@@ -163,7 +163,7 @@ fn is_skipped(name: &OsStr) -> bool {
 
 fn join(first: &Path, other: &Path) -> io::Result<()> {
     if fs::symlink_metadata(first)?.ino() == fs::symlink_metadata(other)?.ino()
-        || pinion_wal::planted::is("separated-links-stay")
+        || pinion_io::planted::is("separated-links-stay")
     {
         return Ok(());
     }

@@ -1,8 +1,8 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 
-use pinion_wal::disk::direct::DirectDisk;
-use pinion_wal::disk::{Access, AlignedBuf, BLOCK_BYTES, Disk, block_on};
+use pinion_io::disk::direct::DirectDisk;
+use pinion_io::disk::{Access, AlignedBuf, BLOCK_BYTES, Disk, block_on};
 
 use super::identity::MARKER;
 use super::*;
@@ -318,5 +318,5 @@ fn a_missing_disk_is_noticed_without_the_record_and_a_missing_data_directory_tak
 #[test]
 fn a_copy_that_takes_the_volumes_of_its_original_is_caught() {
     let test = "volumes::tests::a_copy_that_follows_links_is_independent";
-    pinion_wal::planted::assert_caught("copy-takes-volumes", &[test]);
+    pinion_io::planted::assert_caught("copy-takes-volumes", &[test]);
 }

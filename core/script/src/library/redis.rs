@@ -1,11 +1,10 @@
 //! The `redis` table.
 
-use pinion_command::protocol::resp::limits::{BULK_BYTES_MAX, REQUEST_BYTES_MAX};
-use pinion_command::protocol::resp::{OwnedRequest, Protocol};
+use pinion_protocol::resp::limits::{BULK_BYTES_MAX, REQUEST_BYTES_MAX};
+use pinion_protocol::resp::{OwnedRequest, Protocol};
 
 use super::until_zero;
-use crate::convert::put_double;
-use crate::convert::{error_text, push_reply};
+use crate::convert::{error_text, push_reply, put_double};
 use crate::engine::{Ask, Done, Error, Halt, Lua, Return, Slot, Type, truncate};
 use crate::source::{Digest, Flags, Function, check_name};
 
@@ -49,7 +48,7 @@ fn push_common(lua: &mut Lua<'_>) {
     lua.define(&[("log", log)]);
     constants(lua, &[("LOG_DEBUG", 0), ("LOG_VERBOSE", 1), ("LOG_NOTICE", 2), ("LOG_WARNING", 3)]);
     constants(lua, &[("REDIS_VERSION_NUM", 0x07_02_04)]);
-    lua.push_bytes(pinion_command::command::REDIS_VERSION.as_bytes());
+    lua.push_bytes(pinion_command::REDIS_VERSION.as_bytes());
     lua.set_field(-2, "REDIS_VERSION");
 }
 

@@ -1,9 +1,11 @@
 //! Jobs that cannot complete must end, and must leave their group as it was.
 
-use pinion_shard::catalog::{Phase, Request, Voters};
-use pinion_shard::placement::Order;
-use pinion_shard::scheduler::Kind;
-use pinion_shard::{Configuration, GroupId, NodeId};
+use pinion_state::catalog::settings::Kind;
+use pinion_state::catalog::{Phase, Request};
+use pinion_state::membership::Voters;
+use pinion_state::placement::Order;
+use pinion_state::{Configuration, NodeId};
+use pinion_wal::GroupId;
 
 use super::ranges::{QUARTER, options, scene_of, split};
 use super::transactions::Scene;

@@ -1,7 +1,7 @@
 //! Who is let into a cluster, and when it lets clients in.
 
-use pinion_core::peers::card::Card;
-use pinion_core::peers::packet::{Kind, put};
+use pinion_protocol::card::Card;
+use pinion_protocol::packet::{Kind, put};
 
 use super::*;
 

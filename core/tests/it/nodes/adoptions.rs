@@ -3,11 +3,13 @@
 
 use std::ops::RangeInclusive;
 
-use pinion_shard::catalog::{Phase, Request, Voters};
-use pinion_shard::limits::SNAPSHOT_BYTES_PER_SECOND_MIN;
-use pinion_shard::{GroupId, ReplicaStatus};
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule};
+use pinion_io::disk::OpKind;
+use pinion_shard::ReplicaStatus;
+use pinion_state::catalog::{Phase, Request};
+use pinion_state::limits::SNAPSHOT_BYTES_PER_SECOND_MIN;
+use pinion_state::membership::Voters;
+use pinion_testkit::disk::{Fault, Faults, Rule};
+use pinion_wal::GroupId;
 
 use super::ranges::{QUARTER, merge, options, scene_of, split};
 use super::transactions::Scene;

@@ -1,8 +1,8 @@
 //! T10: a leader fails while its group needs longer than `request-timeout` to apply the committed entries.
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule};
+use pinion_io::disk::OpKind;
+use pinion_protocol::resp::reply::Value;
+use pinion_testkit::disk::{Fault, Faults, Rule};
 
 use super::leadership::keys_led;
 use super::order::{replies, send};
@@ -170,6 +170,6 @@ fn bugs_with_a_backlog_are_caught() {
         ("stuck-reads-block-others", "each_client_gets_its_error_soon_after_the_timeout"),
         ("backlog-uses-up-timeout", "requests_that_have_waited_longer_than_the_timeout_survive_a_failover"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::backlog::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::backlog::{test}")]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
 
 use super::leadership::{groups, keys_led, spread};
 use super::*;

@@ -1,6 +1,6 @@
 //! Batches that run while the log still syncs their predecessors.
 
-use pinion_wal::disk::sim::PATTERNS;
+use pinion_testkit::disk::PATTERNS;
 
 use super::leadership::{groups, slow_disk};
 use super::local::{single, wait};
@@ -133,6 +133,6 @@ fn planted_bugs_of_chains_are_caught() {
         ("unlocked-rows-inherited", "an_undeclared_key_shows_a_write_after_the_predecessor"),
         ("inherited-rows-shown-early", "no_reply_shows_a_predecessor_that_a_crash_undoes"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::chains::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::chains::{test}")]);
     }
 }

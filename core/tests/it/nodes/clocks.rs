@@ -1,6 +1,6 @@
 //! One of three nodes has a wall clock that is a day wrong.
 
-use pinion_shard::CLOCK_GROUP;
+use pinion_state::CLOCK_GROUP;
 
 use super::leadership::groups;
 use super::*;
@@ -46,7 +46,7 @@ fn one_wrong_clock_expires_nothing_and_is_named() {
 #[cfg(debug_assertions)]
 #[test]
 fn an_oracle_that_believes_its_own_clock_is_caught() {
-    pinion_wal::planted::plant("own-clock-believed");
+    pinion_io::planted::plant("own-clock-believed");
     assert!((0..3).any(|wrong| after_a_stop(wrong, DAY_MS).0 == -2));
 }
 

@@ -1,7 +1,7 @@
 //! WAIT in a cluster.
 
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults};
+use pinion_io::disk::OpKind;
+use pinion_testkit::disk::{Fault, Faults};
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! The cluster-wide setting `election-timeout`.
 
-use pinion_shard::catalog::{Refusal, Request};
-use pinion_shard::members::Level;
-use pinion_shard::{GroupId, Term};
+use pinion_state::catalog::{Refusal, Request};
+use pinion_state::members::Level;
+use pinion_wal::{GroupId, Term};
 
 use super::leadership::{groups, keys_led, spread};
 use super::*;
@@ -69,7 +69,7 @@ fn a_leader_with_an_outdated_timeout_serves_no_old_value() {
     let mut cluster = spread(745);
     set_timeout(&mut cluster, 0, Some(10_000));
     // Its reads need the time, so it must also lead the timestamp group.
-    let stale = (0..3).find(|node| groups(&mut cluster, *node).leads(pinion_shard::CLOCK_GROUP).is_some());
+    let stale = (0..3).find(|node| groups(&mut cluster, *node).leads(pinion_state::CLOCK_GROUP).is_some());
     let stale = stale.expect("the group has a leader");
     let others = [(stale + 1) % 3, (stale + 2) % 3];
     let key = keys_led(&mut cluster, stale).remove(0);
@@ -83,7 +83,7 @@ fn a_leader_with_an_outdated_timeout_serves_no_old_value() {
     assert_eq!(settled(&mut cluster, writer, &format!("SET {key} new")), "+OK\r\n");
     let statuses = Vec::from_iter(groups(&mut cluster, stale).statuses(GroupId(0)..GroupId(100)));
     assert!(statuses.iter().all(|status| !status.has_lease), "two leaders hold a lease");
-    assert!(groups(&mut cluster, stale).leads(pinion_shard::CLOCK_GROUP).is_some(), "it has not noticed yet");
+    assert!(groups(&mut cluster, stale).leads(pinion_state::CLOCK_GROUP).is_some(), "it has not noticed yet");
     assert!(answer(&mut cluster, reader, &format!("GET {key}")).unwrap().starts_with("-TRYAGAIN"));
 }
 
@@ -92,7 +92,7 @@ fn a_leader_with_an_outdated_timeout_serves_no_old_value() {
 fn a_long_election_is_no_outage() {
     let mut cluster = spread(745);
     set_timeout(&mut cluster, 0, Some(6_000));
-    let oracle = (0..3).find(|node| groups(&mut cluster, *node).leads(pinion_shard::CLOCK_GROUP).is_some());
+    let oracle = (0..3).find(|node| groups(&mut cluster, *node).leads(pinion_state::CLOCK_GROUP).is_some());
     let [oracle, survivor, third] = [0, 1, 2].map(|ahead| (oracle.expect("one leads") + ahead) % 3);
     cluster.crash(oracle, Pattern::Nothing);
     assert!(!cluster.run_until(MILLIS, |cluster| groups(cluster, survivor).outage().is_some()));
@@ -121,6 +121,6 @@ fn bugs_of_the_election_timeout_are_caught() {
         ("election-timeout-ignored", "leaders_and_followers_tolerate_silence_up_to_the_timeout"),
         ("lease-follows-election-timeout", "a_leader_with_an_outdated_timeout_serves_no_old_value"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::election_timeout::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::election_timeout::{test}")]);
     }
 }

@@ -1,11 +1,11 @@
 //! Clusters with encryption at rest: snapshots, splits, key rotation and forced recovery.
 
-use pinion_core::host::sim::Node;
-use pinion_shard::recovery::{self, RecoveryError};
-use pinion_shard::{ClusterId, FIRST_DATA_GROUP};
-use pinion_wal::crypto::{KeyRing, Keys};
-use pinion_wal::disk::sim::Image;
-use pinion_wal::disk::{Access, AlignedBuf, Disk, DiskError, block_on};
+use pinion_io::crypto::{KeyRing, Keys};
+use pinion_io::disk::{Access, AlignedBuf, Disk, DiskError, block_on};
+use pinion_server_testkit::Node;
+use pinion_shard::directory::recovery::{self, RecoveryError};
+use pinion_state::{ClusterId, FIRST_DATA_GROUP};
+use pinion_testkit::disk::Image;
 
 use super::leadership::groups;
 use super::ranges::{QUARTER, scene_of, split};
@@ -64,7 +64,7 @@ fn snapshots_splits_and_rotation_keep_every_file_encrypted() {
     let job = scene.begin(&split(2 * QUARTER));
     let all: Vec<Keys> = (0..3).map(|node| groups(&mut scene.cluster, node).keys()).collect();
     all.iter().for_each(|keys| keys.replace(KeyRing::simulated(1)).unwrap());
-    assert_eq!(scene.finish(job), pinion_shard::catalog::Phase::Done);
+    assert_eq!(scene.finish(job), pinion_state::catalog::Phase::Done);
     let is_done = |keys: &Keys| keys.in_use().iter().all(|(id, _)| *id == keys.current());
     let is_rotated = scene.cluster.run_until(4 * MILLIS, |_| all.iter().all(is_done));
     assert!(is_rotated, "{:?}", all.iter().map(Keys::in_use).collect::<Vec<_>>());

@@ -1,8 +1,9 @@
 //! Expiry time is far from the wall clock, and an operator resets it.
 
-use pinion_core::host::sim::World;
-use pinion_shard::members::Level;
-use pinion_shard::{CATALOG_GROUP, Timestamp};
+use pinion_lsm::Timestamp;
+use pinion_server_testkit::World;
+use pinion_state::CATALOG_GROUP;
+use pinion_state::members::Level;
 
 use super::leadership::groups;
 use super::*;

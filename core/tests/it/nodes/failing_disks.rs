@@ -1,7 +1,7 @@
 //! Requests that meet the failing disk of a leader are served by another replica.
 
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};
+use pinion_io::disk::OpKind;
+use pinion_testkit::disk::{Fault, Faults, Rule, SimDisk};
 
 use super::leadership::{groups, keys_led, spread};
 use super::*;
@@ -14,9 +14,9 @@ fn with_cold_key() -> (Cluster, String) {
     let mut cluster = Cluster::start(vec![options; 3]);
     cluster.run_until(MILLIS, |_| false);
     let core = cluster.node_mut(1).expect("it runs").machine_mut(1).owner();
-    let routes = pinion_core::route::Routes::of(core.layout());
+    let routes = pinion_cluster::routing::route::Routes::of(core.layout());
     let is_led =
-        |key: &String| core.leads(routes.of_key(&pinion_shard::Key::new(key.as_bytes())).group).is_some();
+        |key: &String| core.leads(routes.of_key(&pinion_state::Key::new(key.as_bytes())).group).is_some();
     let key = (0..200).map(|key| key.to_string()).find(is_led).expect("the core leads a group");
     let client = cluster.connect(0, 0);
     assert_eq!(
@@ -113,6 +113,6 @@ fn requests_that_fail_with_their_disk_are_caught() {
         ("stuck-requests-kept", "a_read_that_waits_for_a_hung_disk_is_served_elsewhere"),
         ("stuck-requests-kept", "a_committed_write_that_waits_for_a_hung_disk_is_answered_elsewhere"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::failing_disks::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::failing_disks::{test}")]);
     }
 }

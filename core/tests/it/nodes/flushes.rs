@@ -1,8 +1,9 @@
 //! Flushes in cluster mode, which cover only some groups, beside splits and merges.
 
-use pinion_core::cluster::Advertising;
-use pinion_shard::catalog::Request;
-use pinion_shard::{GroupId, NodeId, SLOT_COUNT};
+use pinion_cluster::routing::Advertising;
+use pinion_state::catalog::Request;
+use pinion_state::{NodeId, SLOT_COUNT};
+use pinion_wal::GroupId;
 
 use super::ranges::{QUARTER, merge, options, scene_of, split};
 use super::transactions::Scene;

@@ -1,7 +1,7 @@
 //! Requests for a group that another node leads, when that node fails them.
 
-use pinion_core::route::Routes;
-use pinion_shard::Key;
+use pinion_cluster::routing::route::Routes;
+use pinion_state::Key;
 
 use super::leadership::{keys_led, spread};
 use super::*;

@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::future::{LocalBoxFuture, join, join_all, select};
-use pinion_core::node::records::{decode, encode};
 use pinion_gateway::access::Caller;
 use pinion_gateway::dynamodb::DynamoDb;
 use pinion_gateway::memory::Memory;
@@ -19,7 +18,8 @@ use pinion_gateway::service::Request;
 use pinion_gateway::sqs::Sqs;
 use pinion_gateway::store::{Error, Host, Range, Record, Signals, Step, Transaction};
 use pinion_gateway::{Service, Store};
-use pinion_shard::members::Level;
+use pinion_node::records::{decode, encode};
+use pinion_state::members::Level;
 use serde_json::{Value, json};
 
 use super::ranges::{QUARTER, merge, options, scene_of, split};

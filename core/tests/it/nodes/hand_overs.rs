@@ -1,9 +1,9 @@
 //! The safety of hand-overs: crashes between disk operations, prepared transactions, and planted bugs.
 
-use pinion_shard::GroupId;
-use pinion_shard::catalog::{Phase, Request};
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, PATTERNS, Rule, SimDisk};
+use pinion_io::disk::OpKind;
+use pinion_state::catalog::{Phase, Request};
+use pinion_testkit::disk::{Fault, Faults, PATTERNS, Rule, SimDisk};
+use pinion_wal::GroupId;
 
 use super::leadership::slow_disk;
 use super::ranges::{QUARTER, fill, merge, options, scene_of, sorted, split};
@@ -61,7 +61,7 @@ fn crash_between_disk_operations(default: u64, groups: u32, request: &Request) {
     scene.cluster.crash(0, Pattern::Everything);
     let image = scene.cluster.disk_mut(0).expect("the node is down").image().clone();
     let mut phases = std::collections::BTreeSet::new();
-    for point in (0..).step_by(pinion_wal::seeds::size("PINION_CRASH_STRIDE", 9) as usize) {
+    for point in (0..).step_by(pinion_testkit::seeds::size("PINION_CRASH_STRIDE", 9) as usize) {
         *scene.cluster.disk_mut(0).expect("the node is down") =
             SimDisk::from_image(image.clone(), point as u64, Faults::default());
         scene.cluster.restart(0);
@@ -110,7 +110,7 @@ fn a_merge_survives_a_crash_between_disk_operations() {
 #[test]
 fn a_prepared_transaction_is_resolved_before_its_key_moves() {
     let mut scene = Scene::new(512);
-    let slot = pinion_shard::Key::new(scene.expand("@1").as_bytes()).slot().0;
+    let slot = pinion_state::Key::new(scene.expand("@1").as_bytes()).slot().0;
     let job = scene.begin(&split(slot));
     while scene.catalog().jobs[&job].phase < Phase::Handing {
         scene.cluster.step();
@@ -211,7 +211,7 @@ fn planted_bugs_of_hand_overs_are_caught() {
 #[cfg(debug_assertions)]
 pub fn assert_caught(tests: &[(&str, fn())]) {
     let is_missed = |(bug, test): &(&str, fn())| {
-        pinion_wal::planted::plant(bug);
+        pinion_io::planted::plant(bug);
         std::panic::catch_unwind(test).is_ok()
     };
     assert_eq!(Vec::from_iter(tests.iter().copied().filter(is_missed).map(|(bug, _)| bug)), [""; 0]);

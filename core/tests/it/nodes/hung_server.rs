@@ -1,8 +1,8 @@
 //! A single server whose disk hangs or is full.
 
-use pinion_host::observe::board::Health;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule};
+use pinion_io::disk::OpKind;
+use pinion_metrics::board::Health;
+use pinion_testkit::disk::{Fault, Faults, Rule};
 
 use super::transactions::Scene;
 use super::*;

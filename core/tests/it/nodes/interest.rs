@@ -1,6 +1,6 @@
 //! Messages go only to the nodes that have subscribers, and no subscriber misses one because of that.
 
-use pinion_shard::members::Level;
+use pinion_state::members::Level;
 
 use super::pubsub::{heard, say, send};
 use super::*;
@@ -152,6 +152,6 @@ fn bugs_of_filters_are_caught() {
         ("filter-outlives-lease", "a_subscription_outwaits_the_lease_of_a_deaf_publisher"),
         ("subscription-unannounced", "no_message_is_missed_across_reconnects_restarts_and_pauses"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::interest::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::interest::{test}")]);
     }
 }

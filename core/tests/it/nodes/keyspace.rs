@@ -1,6 +1,6 @@
 //! Keyspace commands, databases and expiry on three nodes.
 
-use pinion_core::cluster::Advertising;
+use pinion_cluster::routing::Advertising;
 
 use super::*;
 
@@ -132,7 +132,7 @@ fn a_node_that_has_lost_slots_refuses_one_keyspace_command() {
     let clients = lines.map(|_| cluster.connect(2, 0));
     clients.iter().for_each(|client| drop(whole(&mut cluster, *client, "CLUSTER SLOTS")));
     let groups = super::leadership::groups(&mut cluster, 2);
-    let group = (16..22).map(pinion_shard::GroupId).find(|group| groups.leads(*group).is_some());
+    let group = (16..22).map(pinion_wal::GroupId).find(|group| groups.leads(*group).is_some());
     assert!(groups.hand_over(group.expect("it leads two")));
     cluster.run_until(500, |_| false);
     for (client, line) in clients.into_iter().zip(lines) {

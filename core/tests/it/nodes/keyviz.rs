@@ -1,7 +1,7 @@
 //! PINION KEYVIZ over all nodes.
 
-use pinion_shard::Slot;
-use pinion_shard::members::Level;
+use pinion_state::Slot;
+use pinion_state::members::Level;
 
 use super::*;
 

@@ -1,8 +1,9 @@
 //! A node comes back that lacks entries which the others have not kept in memory.
 
-use pinion_shard::{FIRST_DATA_GROUP, Groups};
-use pinion_wal::disk::sim::{Fault, Faults, Rule};
-use pinion_wal::disk::{BLOCK_BYTES, OpKind};
+use pinion_io::disk::{BLOCK_BYTES, OpKind};
+use pinion_shard::Groups;
+use pinion_state::FIRST_DATA_GROUP;
+use pinion_testkit::disk::{Fault, Faults, Rule};
 
 use super::leadership::groups;
 use super::*;
@@ -250,7 +251,7 @@ fn bugs_in_catching_up_are_caught() {
         ("catch-up-displaced", "one_slow_snapshot_suffices_while_the_log_turns_over"),
         ("log-shrinks-after-snapshot", "one_slow_snapshot_suffices_while_the_log_turns_over"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::laggards::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::laggards::{test}")]);
     }
 }
 
@@ -281,7 +282,7 @@ fn what_is_damaged_in_the_log_of_its_leader_comes_by_a_snapshot() {
 #[test]
 fn a_new_member_may_take_its_time_to_copy_an_idle_group() {
     let mut options = NodeOptions::small(1, 1, seed(133));
-    options.shard.snapshot_bytes_per_second = pinion_shard::limits::SNAPSHOT_BYTES_PER_SECOND_MIN;
+    options.shard.snapshot_bytes_per_second = pinion_state::limits::SNAPSHOT_BYTES_PER_SECOND_MIN;
     let mut cluster = Cluster::start(vec![options; 3]);
     cluster.run_until(MILLIS, |_| false);
     let client = cluster.connect(0, 0);

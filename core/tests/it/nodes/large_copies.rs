@@ -33,7 +33,7 @@ fn check(scene: &mut Scene, node: usize, key: &str, members: &str) {
 fn written_bytes(cluster: &mut Cluster, node: usize) -> usize {
     let groups = groups(cluster, node);
     (16..19)
-        .filter_map(|group| groups.machine(pinion_shard::GroupId(group)))
+        .filter_map(|group| groups.machine(pinion_wal::GroupId(group)))
         .map(|it| it.tree().memtable_bytes())
         .sum()
 }
@@ -340,6 +340,6 @@ fn bugs_with_large_copies_are_caught() {
         ("steps-share-a-lane", "copies_in_steps_hold_back_no_command_that_runs_alone"),
         ("copying-block-batched", "a_block_that_copies_keeps_its_write_limit_in_a_long_pipeline"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::large_copies::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::large_copies::{test}")]);
     }
 }

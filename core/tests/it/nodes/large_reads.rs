@@ -1,7 +1,7 @@
 //! T10, O1: the replies of reads exceed the memory for replies.
 
-use pinion_command::budget::ledger::Budgets;
-use pinion_command::protocol::resp::reply::Value;
+use pinion_protocol::resp::reply::Value;
+use pinion_runtime::budget::ledger::Budgets;
 
 use super::leadership::keys_led;
 use super::order::{replies, send};
@@ -235,6 +235,6 @@ fn bugs_with_large_reads_are_caught() {
         ("short-reads-wait-for-room", "a_short_read_of_two_groups_does_not_wait_for_room"),
         ("stuck-reads-block-others", "stuck_reads_do_not_hold_back_a_reader_of_long_values"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::large_reads::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::large_reads::{test}")]);
     }
 }

@@ -1,7 +1,7 @@
 //! T10, O1: the replies of writes exceed the memory for replies.
 
-use pinion_command::budget::ledger::Budgets;
-use pinion_command::protocol::resp::reply::Value;
+use pinion_protocol::resp::reply::Value;
+use pinion_runtime::budget::ledger::Budgets;
 
 use super::leadership::keys_led;
 use super::order::replies;
@@ -180,6 +180,6 @@ fn bugs_with_large_replies_are_caught() {
         ("takes-unpaced", "a_pipeline_of_pops_waits_for_its_client"),
         ("retry-repeats-all-replies", "a_retry_fetches_only_the_missing_replies"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::large_replies::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::large_replies::{test}")]);
     }
 }

@@ -1,10 +1,10 @@
 //! Faults of a minority that do not pass by themselves.
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_host::observe::board::Health;
-use pinion_shard::CLOCK_GROUP;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule};
+use pinion_io::disk::OpKind;
+use pinion_metrics::board::Health;
+use pinion_protocol::resp::reply::Value;
+use pinion_state::CLOCK_GROUP;
+use pinion_testkit::disk::{Fault, Faults, Rule};
 
 use super::leadership::{groups, keys_led, spread};
 use super::order::pipeline;
@@ -140,8 +140,8 @@ fn a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled() {
     let mut cluster = with_slow_snapshots(3, |cluster| cluster.crash(2, Pattern::Nothing));
     cluster.restart(2);
     cluster.run_until(1_000, |_| false);
-    let routes = pinion_core::route::Routes::of(groups(&mut cluster, 0).layout());
-    let group = routes.of_key(&pinion_shard::Key::new(b"a")).group;
+    let routes = pinion_cluster::routing::route::Routes::of(groups(&mut cluster, 0).layout());
+    let group = routes.of_key(&pinion_state::Key::new(b"a")).group;
     let follower = usize::from(groups(&mut cluster, 0).leads(group).is_some());
     cluster.node_mut(follower).and_then(|node| node.disk_mut()).expect("it runs").halt_after(Some(0));
     let (client, begun) = (cluster.connect(1 - follower, 0), cluster.now());
@@ -163,7 +163,8 @@ fn a_leader_leaves_its_group_beside_a_full_disk() {
 }
 
 fn move_leader_beside_full_disk(writes: usize) {
-    use pinion_shard::catalog::{Request, Voters};
+    use pinion_state::catalog::Request;
+    use pinion_state::membership::Voters;
     let place = |nodes| Request::Place { group: 16, voters: Voters { nodes, is_pinned: false } };
     let mut scene = super::ranges::scene_of(super::ranges::options(717, 4, 1));
     scene.run(&place(vec![1, 2, 3]));
@@ -174,10 +175,10 @@ fn move_leader_beside_full_disk(writes: usize) {
     groups(&mut scene.cluster, 0).flush();
     scene.wait(2_000);
     let stays =
-        if groups(&mut scene.cluster, 1).leads(pinion_shard::FIRST_DATA_GROUP).is_some() { 3 } else { 2 };
+        if groups(&mut scene.cluster, 1).leads(pinion_state::FIRST_DATA_GROUP).is_some() { 3 } else { 2 };
     scene.begin(&place(vec![1, stays, 4]));
     let has_ended = |cluster: &mut Cluster| {
-        let replica = groups(cluster, 0).replica(pinion_shard::FIRST_DATA_GROUP);
+        let replica = groups(cluster, 0).replica(pinion_state::FIRST_DATA_GROUP);
         assert!(replica.is_some_and(|it| !it.is_leader()), "the node with the full disk leads");
         cluster.catalog().is_some_and(|it| it.running().next().is_none())
     };
@@ -218,7 +219,7 @@ fn a_split_that_no_quorum_can_store_does_not_pause_its_range() {
 /// The key `a` is in the second group, which loses its majority.
 #[test]
 fn transactions_that_wait_for_a_lost_group_free_their_other_keys() {
-    use pinion_shard::placement::VoterSet;
+    use pinion_state::placement::VoterSet;
     let mut options = NodeOptions { request_timeout_ms: 60_000, ..NodeOptions::small(1, 2, 719) };
     (options.replication_factor, options.placement) = (Some(3), vec![VoterSet(0b00111), VoterSet(0b11001)]);
     let mut scene = super::transactions::Scene::of(Cluster::start(vec![options; 5]), Default::default());
@@ -296,6 +297,6 @@ fn lasting_outages_are_caught() {
         ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
         ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::lasting_faults::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::lasting_faults::{test}")]);
     }
 }

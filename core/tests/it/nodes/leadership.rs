@@ -1,9 +1,11 @@
 //! Who leads what: by count, by load, by the word of an operator, and never who is unfit.
 
-use pinion_core::route::Routes;
-use pinion_shard::limits::{ELECTION_TICKS, TICK_MS, UNFIT_MS};
-use pinion_shard::{GroupId, Groups, Key, Term};
-use pinion_wal::disk::sim::Faults;
+use pinion_cluster::routing::route::Routes;
+use pinion_shard::Groups;
+use pinion_state::Key;
+use pinion_state::limits::{ELECTION_TICKS, TICK_MS, UNFIT_MS};
+use pinion_testkit::disk::Faults;
+use pinion_wal::{GroupId, Term};
 
 use super::*;
 

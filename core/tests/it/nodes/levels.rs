@@ -1,8 +1,8 @@
 //! Nodes whose programs differ.
 
-use pinion_core::peers::card::{Card, Change};
-use pinion_shard::members::Level;
-use pinion_shard::{CATALOG_GROUP, CLOCK_GROUP};
+use pinion_protocol::card::{Card, Change};
+use pinion_state::members::Level;
+use pinion_state::{CATALOG_GROUP, CLOCK_GROUP};
 
 use super::admission::greet;
 use super::leadership::keys_led;

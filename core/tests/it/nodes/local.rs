@@ -1,9 +1,9 @@
 //! Reads and transactions whose groups are led by the core of their client.
 
-use pinion_shard::FIRST_DATA_GROUP;
-use pinion_shard::operation::transaction::Fetch;
-use pinion_shard::operation::{Encode, Sequence};
-use pinion_wal::disk::sim::PATTERNS;
+use pinion_state::FIRST_DATA_GROUP;
+use pinion_state::operation::transaction::Fetch;
+use pinion_state::operation::{Encode, Sequence};
+use pinion_testkit::disk::PATTERNS;
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
 use super::transactions::Scene;
@@ -92,7 +92,7 @@ fn only_groups_without_other_voters_log_all_records_at_once() {
     let mut cluster = spread(734);
     // Node 0 gets the oracle, so that no record waits for its timestamp.
     let node = groups(&mut cluster, 0).layout().node;
-    (0..3).for_each(|at| _ = groups(&mut cluster, at).pin_leader(pinion_shard::CLOCK_GROUP, Some(node)));
+    (0..3).for_each(|at| _ = groups(&mut cluster, at).pin_leader(pinion_state::CLOCK_GROUP, Some(node)));
     cluster.run_until(MILLIS, |_| false);
     assert_eq!(first_entries(&mut cluster), 2, "a prepare and the staged record");
 }
@@ -180,6 +180,6 @@ fn planted_bugs_of_local_access_are_caught() {
         ("commit-behind-refused-prepare", "no_record_follows_one_whose_locks_have_ended"),
         ("resolve-behind-refused-commit", "no_record_follows_one_whose_locks_have_ended"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::local::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::local::{test}")]);
     }
 }

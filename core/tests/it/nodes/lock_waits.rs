@@ -9,7 +9,7 @@ use super::*;
 const LOCKED_MILLIS: u64 = 700;
 
 /// Key 0 is locked until the returned time. The clients use core 0 of node 0.
-fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_wal::Mono) {
+fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_io::Mono) {
     let waiting = [
         ("INCR @0, SET {@0}a 1, GET {@0}a, GET @0, INCR {@0}a", ":2 +OK 1 2 :2"),
         ("EXISTS @0", ":1"),
@@ -164,6 +164,6 @@ fn bugs_of_lock_waits_are_caught() {
         ("waiting-read-counts-as-long", "other_clients_of_a_single_node_go_on"),
         ("read-overtakes-returned-write", "other_clients_of_a_member_go_on"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::lock_waits::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::lock_waits::{test}")]);
     }
 }

@@ -1,7 +1,8 @@
 //! A replica that misses flushes, swaps and a merge, and gets their result as a snapshot.
 
-use pinion_shard::catalog::Request;
-use pinion_shard::{GroupId, NodeId, SLOT_COUNT};
+use pinion_state::catalog::Request;
+use pinion_state::{NodeId, SLOT_COUNT};
+use pinion_wal::GroupId;
 
 use super::ranges::{QUARTER, options, scene_of};
 use super::transactions::Scene;

@@ -1,7 +1,7 @@
 //! Members whose data directory is replaced by an older copy.
 
-use pinion_host::Exit;
-use pinion_wal::disk::sim::{Faults, Image, PATTERNS, SimDisk};
+use pinion_runtime::Exit;
+use pinion_testkit::disk::{Faults, Image, PATTERNS, SimDisk};
 
 use super::leadership::{groups, keys_led, spread};
 use super::*;
@@ -198,7 +198,7 @@ fn power_cuts_and_changes_of_cores_stop_no_member() {
 #[cfg(debug_assertions)]
 #[test]
 fn an_unnoticed_copy_is_caught() {
-    pinion_core::planted::assert_caught(
+    pinion_io::planted::assert_caught(
         "older-copy-admitted",
         &["nodes::older_copies::an_older_copy_stops_before_it_can_erase_writes"],
     );

@@ -1,8 +1,8 @@
 //! The order of a pipeline across groups.
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_core::node::records::encode;
 use pinion_gateway::store::{Range, Step};
+use pinion_node::records::encode;
+use pinion_protocol::resp::reply::Value;
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
 use super::transactions::Scene;
@@ -47,7 +47,7 @@ fn scene(seed: u64) -> (Cluster, ClusterClient, String, (usize, String)) {
 }
 
 fn scene_in(mut cluster: Cluster) -> (Cluster, ClusterClient, String, (usize, String)) {
-    let other = if groups(&mut cluster, 1).leads(pinion_shard::CLOCK_GROUP).is_some() { 2 } else { 1 };
+    let other = if groups(&mut cluster, 1).leads(pinion_state::CLOCK_GROUP).is_some() { 2 } else { 1 };
     let [near, far] = [0, other].map(|node| keys_led(&mut cluster, node).remove(0));
     let client = cluster.connect(0, 0);
     assert_eq!(pipeline(&mut cluster, client, &format!("DEL {near}; DEL {far}")), [0, 0].map(Value::Int));
@@ -194,7 +194,7 @@ fn later_scripts_are_refused_after_a_failed_one_on_any_core() {
     for core in 0..2 {
         let mut cluster = start(707, 2, 6);
         cluster.run_until(2 * MILLIS, |_| false);
-        let other = if groups(&mut cluster, 1).leads(pinion_shard::CLOCK_GROUP).is_some() { 2 } else { 1 };
+        let other = if groups(&mut cluster, 1).leads(pinion_state::CLOCK_GROUP).is_some() { 2 } else { 1 };
         let [near, far] = [0, other].map(|node| keys_led(&mut cluster, node).remove(0));
         let (client, increment) = (cluster.connect(0, core), "EVAL return(redis.call('INCR',KEYS[1])) 1");
         pipeline(&mut cluster, client, &format!("CONFIG SET request-timeout 50; {increment} {near}"));
@@ -329,7 +329,7 @@ fn a_pipeline_runs_to_its_end_after_its_client_has_reset_the_connection() {
 fn reads_do_not_go_back_when_only_the_first_is_retried() {
     // From feature level 2 on, a read that waits this long runs as a job instead.
     let options = NodeOptions {
-        level: pinion_shard::members::Level::OPERATIONS,
+        level: pinion_state::members::Level::OPERATIONS,
         ..NodeOptions::small(1, 6, seed(706))
     };
     let mut cluster = Cluster::start(vec![options; 3]);
@@ -374,7 +374,7 @@ fn a_bulk_load_returns_to_the_plain_path() {
 #[cfg(debug_assertions)]
 #[test]
 fn bugs_in_the_order_are_caught() {
-    use pinion_core::planted::assert_caught;
+    use pinion_io::planted::assert_caught;
     assert_caught("long-request-batched", &["nodes::order::a_long_request_does_not_run_as_a_job"]);
     assert_caught(
         "retried-read-overtaken",

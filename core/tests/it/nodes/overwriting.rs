@@ -33,6 +33,6 @@ fn overwriting_under_a_reader_is_caught() {
         ("cut-overwritten", snapshot),
         ("earlier-term-overwritten", snapshot),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::{test}")]);
     }
 }

@@ -1,6 +1,6 @@
 //! Parallel apply on leaders and followers, with the real event loop.
 
-use pinion_core::host::sim::Cluster;
+use pinion_server_testkit::Cluster;
 
 use super::{MILLIS, settled, start};
 

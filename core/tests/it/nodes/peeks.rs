@@ -54,6 +54,6 @@ fn bugs_of_reads_without_locks_are_caught() {
         ("peek-misses-write", "a_change_between_the_answers_of_two_groups_repeats_the_read"),
         ("peek-misses-flush", "a_change_between_the_answers_of_two_groups_repeats_the_read"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::peeks::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::peeks::{test}")]);
     }
 }

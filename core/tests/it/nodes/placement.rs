@@ -1,6 +1,8 @@
 //! Five nodes, of which three have each group.
 
-use pinion_shard::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, ReplicaStatus};
+use pinion_shard::ReplicaStatus;
+use pinion_state::{CATALOG_GROUP, FIRST_DATA_GROUP};
+use pinion_wal::GroupId;
 
 use super::leadership::groups;
 use super::*;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use pinion_core::cluster::Advertising;
-use pinion_shard::members::Level;
+use pinion_cluster::routing::Advertising;
+use pinion_state::members::Level;
 
 use super::*;
 
@@ -31,7 +31,7 @@ fn payloads(received: &str) -> Vec<&str> {
 
 fn terms(cluster: &Cluster) -> Vec<u64> {
     let cores = cluster.node(0).expect("it runs").machines();
-    let all = pinion_shard::GroupId(0)..pinion_shard::GroupId(100);
+    let all = pinion_wal::GroupId(0)..pinion_wal::GroupId(100);
     cores.flat_map(|core| core.owner().statuses(all.clone()).map(|status| status.term)).collect()
 }
 

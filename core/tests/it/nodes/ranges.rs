@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use pinion_shard::catalog::{Catalog, Phase, Request, Voters};
-use pinion_shard::members::Level;
-use pinion_shard::{GroupId, Groups, Key, SLOT_COUNT, State};
+use pinion_shard::Groups;
+use pinion_state::catalog::{Catalog, Phase, Request};
+use pinion_state::members::Level;
+use pinion_state::membership::Voters;
+use pinion_state::{Key, SLOT_COUNT, State};
+use pinion_wal::GroupId;
 
 use super::leadership::slow_disk;
 use super::transactions::Scene;

@@ -1,11 +1,11 @@
 //! Forced recovery of a cluster from the disk of node 0.
 
-use pinion_core::host::sim::Node;
-use pinion_shard::recovery::{self, Holding, Options, Plan, RecoveryError};
-use pinion_shard::{ClusterId, GroupId, Halt, Key};
-use pinion_wal::disk::sim::{Faults, Image, PATTERNS, SimDisk};
-use pinion_wal::disk::{Disk, block_on};
-use pinion_wal::{EntryRef, LogId, Wal};
+use pinion_io::disk::{Disk, block_on};
+use pinion_server_testkit::Node;
+use pinion_shard::directory::recovery::{self, Holding, Options, Plan, RecoveryError};
+use pinion_state::{ClusterId, Halt, Key};
+use pinion_testkit::disk::{Faults, Image, PATTERNS, SimDisk};
+use pinion_wal::{EntryRef, GroupId, LogId, Wal};
 
 use super::leadership::groups;
 use super::*;

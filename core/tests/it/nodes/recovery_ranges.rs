@@ -6,15 +6,16 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use pinion_core::host::Tsc;
+use pinion_io::disk::{Access, AlignedBuf, Disk, block_on};
+use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
-use pinion_shard::catalog::Request;
-use pinion_shard::loss::{LossError, accept_loss};
-use pinion_shard::recovery::{self, Plan, RecoveryError};
-use pinion_shard::{ClusterId, GroupId, HaltCause, SLOT_COUNT, State, layout};
-use pinion_wal::disk::sim::{Faults, Image, PATTERNS, SimDisk};
-use pinion_wal::disk::{Access, AlignedBuf, Disk, block_on};
-use pinion_wal::task::Tasks;
+use pinion_runtime::Tsc;
+use pinion_shard::directory::loss::{LossError, accept_loss};
+use pinion_shard::directory::recovery::{self, Plan, RecoveryError};
+use pinion_state::catalog::Request;
+use pinion_state::{ClusterId, HaltCause, SLOT_COUNT, State, layout};
+use pinion_testkit::disk::{Faults, Image, PATTERNS, SimDisk};
+use pinion_wal::GroupId;
 
 use super::ranges::{QUARTER, fill, merge, options, scene_of, sorted, split};
 use super::recovery::{crash_all, disk_of, options as recovery_options, plan_of, recovered, start_from};

@@ -1,10 +1,11 @@
 //! Reads on replicas: linearizable, within a session, and with a bound on staleness.
 
-use pinion_core::cluster::Advertising;
-use pinion_core::command::ReadMode;
-use pinion_shard::catalog::{Request, Voters};
-use pinion_shard::limits::REPLICA_WAIT_MS;
-use pinion_shard::{CLOCK_GROUP, SLOT_COUNT};
+use pinion_cluster::routing::Advertising;
+use pinion_command::ReadMode;
+use pinion_state::catalog::Request;
+use pinion_state::limits::REPLICA_WAIT_MS;
+use pinion_state::membership::Voters;
+use pinion_state::{CLOCK_GROUP, SLOT_COUNT};
 
 use super::leadership::{groups, keys_led, slow_disk};
 use super::transactions::Scene;
@@ -351,6 +352,6 @@ fn planted_bugs_of_replica_reads_are_caught() {
         ("session-forgets-its-writes", "a_session_reads_its_own_writes"),
         ("session-token-ignored", "a_token_carries_a_session_to_another_node"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::replica_reads::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::replica_reads::{test}")]);
     }
 }

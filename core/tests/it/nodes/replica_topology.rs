@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use pinion_core::cluster::{Advertised, Advertising, Topology};
-use pinion_core::resp::Protocol;
-use pinion_shard::{ClusterId, NodeId, SLOT_COUNT};
+use pinion_cluster::routing::{Advertised, Advertising, Topology};
+use pinion_protocol::resp::Protocol;
+use pinion_state::{ClusterId, NodeId, SLOT_COUNT};
 
 use super::transactions::Scene;
 use super::*;

@@ -1,6 +1,6 @@
 //! Writes that are in doubt when their group is retired.
 
-use pinion_shard::GroupId;
+use pinion_wal::GroupId;
 
 use super::leadership::{groups, slow_disk};
 use super::ranges::{QUARTER, merge, options, scene_of};
@@ -86,6 +86,6 @@ fn wrong_verdicts_are_caught() {
         ("retirement-leaves-doubt", "a_blocking_pop_after_the_hand_over_runs_in_the_new_group"),
         ("retirement-clears-all-doubt", "a_write_before_the_hand_over_is_not_repeated"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::retirements::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::retirements::{test}")]);
     }
 }

@@ -1,9 +1,9 @@
 //! Retries inside the server: the clients of a live node see a pause, and each write applies once.
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_shard::CLOCK_GROUP;
-use pinion_shard::members::Level;
-use pinion_wal::seeds::Seeds;
+use pinion_protocol::resp::reply::Value;
+use pinion_state::CLOCK_GROUP;
+use pinion_state::members::Level;
+use pinion_testkit::seeds::Seeds;
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
 use super::*;
@@ -223,10 +223,10 @@ fn a_flush_stores_no_large_reply_that_has_arrived() {
         let core = groups(&mut scene.cluster, scene.leader);
         core.flush();
         let replies = pinion_lsm::KeyRange { from: &[0, 1], to: Some(&[0, 2]) };
-        let cursors =
-            Vec::from_iter(core.ids().filter_map(|id| {
-                Some(core.machine(id)?.tree().cursor(replies, pinion_shard::Timestamp::MAX))
-            }));
+        let cursors = Vec::from_iter(
+            core.ids()
+                .filter_map(|id| Some(core.machine(id)?.tree().cursor(replies, pinion_lsm::Timestamp::MAX))),
+        );
         scene.wait(500);
         let mut stored_bytes = 0;
         for mut cursor in cursors {
@@ -387,6 +387,6 @@ fn bugs_in_retries_are_caught() {
         ("replies-unacknowledged", "a_flush_stores_no_large_reply_that_has_arrived"),
         ("lost-pop-not-inquired", "a_blocked_pop_whose_reply_was_lost_gets_its_element"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::retries::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::retries::{test}")]);
     }
 }

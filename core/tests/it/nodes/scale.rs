@@ -2,10 +2,12 @@
 
 use std::convert::Infallible;
 
-use pinion_core::host::sim::Traffic;
-use pinion_core::peers::card::{Card, Change};
-use pinion_shard::members::Level;
-use pinion_shard::{CATALOG_GROUP, CLOCK_GROUP, FIRST_DATA_GROUP, GroupId, ReplicaStatus};
+use pinion_protocol::card::{Card, Change};
+use pinion_server_testkit::Traffic;
+use pinion_shard::ReplicaStatus;
+use pinion_state::members::Level;
+use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, FIRST_DATA_GROUP};
+use pinion_wal::GroupId;
 
 use super::admission::greet;
 use super::ranges::{QUARTER, merge, split};
@@ -363,6 +365,6 @@ fn planted_bugs_are_caught() {
         ("joiner-told-too-early", "a_replacement_is_not_ready_before_it_has_its_replica"),
         ("returned-member-uninformed", "an_unreachable_member_keeps_no_group_awake"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::scale::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::scale::{test}")]);
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use pinion_shard::catalog::{Catalog, Phase, Request};
-use pinion_shard::members::Level;
-use pinion_shard::scheduler::{Health, Kind, Outlook};
+use pinion_shard::scheduler::{Health, Outlook};
+use pinion_state::catalog::settings::Kind;
+use pinion_state::catalog::{Catalog, Phase, Request};
+use pinion_state::members::Level;
 
 use super::leadership::groups;
 use super::*;
@@ -154,7 +155,7 @@ fn a_hot_key_gets_a_range_of_its_own_once_the_scheduler_is_on() {
 
     set(&mut cluster, &[("scheduler", 1)]);
     read_for(&mut cluster, 8);
-    let (catalog, slot) = (catalog(&mut cluster), pinion_shard::Key::new(b"hot").slot().0);
+    let (catalog, slot) = (catalog(&mut cluster), pinion_state::Key::new(b"hot").slot().0);
     assert_eq!(catalog.owner_of(slot).unwrap().1.slots, slot..slot + 1);
     assert_eq!(catalog.jobs.len(), 2, "{catalog:?}");
     let lines = groups(&mut cluster, 0).take_decisions();

@@ -1,7 +1,7 @@
 //! Scripts on a cluster: atomic across groups, stored for all nodes, and limited.
 
-use pinion_core::cluster::Advertising;
-use pinion_shard::members::Level;
+use pinion_cluster::routing::Advertising;
+use pinion_state::members::Level;
 
 use super::pubsub::{heard, say};
 use super::*;
@@ -423,6 +423,6 @@ fn replace_running_function(last_step: &str) {
 #[test]
 fn a_call_of_replaced_code_is_caught() {
     let test = "nodes::scripts::a_replaced_function_does_not_take_effect_after_its_successor";
-    pinion_core::planted::assert_caught("stale-libraries-reused", &[test]);
-    pinion_core::planted::assert_caught("assumption-unchecked", &[test]);
+    pinion_io::planted::assert_caught("stale-libraries-reused", &[test]);
+    pinion_io::planted::assert_caught("assumption-unchecked", &[test]);
 }

@@ -1,7 +1,7 @@
 //! Scripts whose keys belong to another core or node than their client.
 
-use pinion_core::route::Routes;
-use pinion_shard::Key;
+use pinion_cluster::routing::route::Routes;
+use pinion_state::Key;
 
 use super::leadership::{groups, slow_disk};
 use super::transactions::Scene;
@@ -110,6 +110,6 @@ fn bugs_of_shipping_are_caught() {
         ("shipped-pipeline-refused", "a_full_coordinator_refuses_no_script_in_the_middle_of_a_pipeline"),
         ("recent-rows-forgotten", "the_pages_of_a_queue_come_with_its_lock"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::shipping::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::shipping::{test}")]);
     }
 }

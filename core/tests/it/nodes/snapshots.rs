@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use pinion_core::host::sim::Node;
-use pinion_shard::layout::Founding;
-use pinion_shard::recovery::{RecoveryError, Restore};
-use pinion_shard::snapshot::{Cut, Page};
-use pinion_shard::{ClusterId, NodeId, Row, Timestamp, decode_row};
-use pinion_wal::disk::sim::{Faults, PATTERNS, SimDisk};
+use pinion_lsm::Timestamp;
+use pinion_server_testkit::Node;
+use pinion_shard::directory::recovery::{RecoveryError, Restore};
+use pinion_state::encoding::released::Row;
+use pinion_state::layout::Founding;
+use pinion_state::snapshot::{Cut, Page};
+use pinion_state::{ClusterId, NodeId, decode_row};
+use pinion_testkit::disk::{Faults, PATTERNS, SimDisk};
 
 use super::ranges::{QUARTER, merge, options, scene_of, split};
 use super::recovery::{self, crash_all, disk_of, start_from};
@@ -300,7 +302,7 @@ fn planted_bugs_in_snapshots_are_caught() {
         ("snapshot-reads-newest", "a_snapshot_outlasts_a_flush_and_refuses_what_it_cannot_serve"),
         ("cut-without-locks", "a_cut_does_not_divide_a_transaction"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::snapshots::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::snapshots::{test}")]);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Parallel commits. The coordinator is node 0, the secondary is on node 1, and the primary on node 2.
 
-use pinion_shard::transaction::Standing;
+use pinion_state::transaction::Standing;
 
 use super::leadership::slow_disk;
 use super::transactions::Scene;
@@ -67,6 +67,6 @@ fn bugs_of_parallel_commits_are_caught() {
         ("incomplete-stage-committed", "recovery_aborts_if_a_prepare_is_lost"),
         ("lost-stage-means-aborted", "a_coordinator_learns_that_recovery_has_committed"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::staged::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::staged::{test}")]);
     }
 }

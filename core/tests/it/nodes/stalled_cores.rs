@@ -1,7 +1,7 @@
 //! One core of a node stands still, and the others go on.
 
-use pinion_core::route::Routes;
-use pinion_shard::{CLOCK_GROUP, Key};
+use pinion_cluster::routing::route::Routes;
+use pinion_state::{CLOCK_GROUP, Key};
 
 use super::leadership::groups;
 use super::*;
@@ -60,6 +60,6 @@ fn planted_bugs_are_caught() {
         ("any-core-asks-for-time", "a_stall_beside_the_oracle_delays_no_other_node"),
         ("stalled-sibling-ignored", "a_core_gives_its_groups_away_while_a_sibling_is_stalled"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::stalled_cores::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::stalled_cores::{test}")]);
     }
 }

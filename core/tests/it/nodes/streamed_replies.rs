@@ -1,7 +1,8 @@
 //! O1: a large reply leaves in chunks, and shows one version of its key.
 
-use pinion_command::budget::ledger::Budgets;
-use pinion_shard::{GroupId, Key};
+use pinion_runtime::budget::ledger::Budgets;
+use pinion_state::Key;
+use pinion_wal::GroupId;
 
 use super::leadership::{groups, keys_led};
 use super::ranges::split;
@@ -315,6 +316,6 @@ fn bugs_with_streamed_replies_are_caught() {
         ("snapshot-excised", "a_reply_outlasts_a_new_leader_and_a_split"),
         ("streamed-reply-repeated", "a_crash_midway_closes_the_connection"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::streamed_replies::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::streamed_replies::{test}")]);
     }
 }

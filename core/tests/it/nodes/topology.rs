@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use pinion_core::cluster::Advertising;
-use pinion_core::config::Announce;
-use pinion_shard::{Key, SLOT_COUNT};
+use pinion_cluster::routing::Advertising;
+use pinion_config::Announce;
+use pinion_state::{Key, SLOT_COUNT};
 
 use super::*;
 

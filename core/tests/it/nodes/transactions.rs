@@ -1,8 +1,8 @@
 //! Transactions across groups, while leaders change, links break and nodes crash.
 
-use pinion_core::route::Routes;
-use pinion_shard::Key;
-use pinion_shard::transaction::{Open, Standing};
+use pinion_cluster::routing::route::Routes;
+use pinion_state::Key;
+use pinion_state::transaction::{Open, Standing};
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
 use super::*;
@@ -328,6 +328,6 @@ fn planted_bugs_of_transactions_are_caught() {
         ("read-passes-lock", "a_read_waits_until_a_committed_transaction_is_resolved"),
         ("prepared-locks-forgotten", "a_new_leader_keeps_the_locks_of_a_prepared_transaction"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::transactions::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::transactions::{test}")]);
     }
 }

@@ -1,10 +1,11 @@
 //! Users that the cluster shares, under faults.
 
 use pinion_command::acl::{Users, shared};
-use pinion_host::observe::board::Health;
-use pinion_shard::CATALOG_GROUP;
-use pinion_shard::accounts::{ACCOUNT_LEASE_MS, Import, Scope};
-use pinion_shard::members::Level;
+use pinion_metrics::board::Health;
+use pinion_shard::register::accounts::Import;
+use pinion_state::CATALOG_GROUP;
+use pinion_state::catalog::accounts::{ACCOUNT_LEASE_MS, Scope};
+use pinion_state::members::Level;
 
 use super::leadership::groups;
 use super::transactions::Scene;
@@ -367,6 +368,6 @@ fn returning_users_are_caught() {
         ("users-confirmed-unstored", "a_deleted_user_cannot_log_in_after_a_power_cut"),
         ("outdated-files-imported", "files_change_only_what_an_operator_has_edited"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::users::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::users::{test}")]);
     }
 }

@@ -1,9 +1,11 @@
 //! A node keeps no tree for a group without a replica there.
 
-use pinion_shard::recovery::Holding;
-use pinion_shard::{FIRST_DATA_GROUP, GroupId, ReplicaStatus};
-use pinion_wal::disk::sim::{PATTERNS, SimDisk};
-use pinion_wal::disk::{Access, Disk, DiskError, block_on};
+use pinion_io::disk::{Access, Disk, DiskError, block_on};
+use pinion_shard::ReplicaStatus;
+use pinion_shard::directory::recovery::Holding;
+use pinion_state::FIRST_DATA_GROUP;
+use pinion_testkit::disk::{PATTERNS, SimDisk};
+use pinion_wal::GroupId;
 
 use super::leadership::groups;
 use super::ranges::{QUARTER, merge, split};
@@ -98,7 +100,7 @@ fn a_replica_leaves_and_returns_across_crashes() {
         assert_trees_follow_replicas(&mut cluster);
         increment_all(&mut cluster, node, operations + 2);
     }
-    assert!(pass_until(&mut cluster, MILLIS, |it| pinion_shard::cluster::agree(it.running_cores())));
+    assert!(pass_until(&mut cluster, MILLIS, |it| pinion_shard_testkit::cluster::agree(it.running_cores())));
 }
 
 #[test]
@@ -194,6 +196,6 @@ fn planted_bugs_are_caught() {
         ("flushed-replica-stays", "a_replica_that_has_flushed_its_own_removal_is_deleted"),
         ("returned-replica-looks-vacant", "a_lost_tree_is_noticed_after_its_replica_has_left_and_returned"),
     ] {
-        pinion_core::planted::assert_caught(bug, &[&format!("nodes::vacancies::{test}")]);
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::vacancies::{test}")]);
     }
 }

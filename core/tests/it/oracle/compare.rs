@@ -1,9 +1,9 @@
 //! What may differ between two servers, and what must not.
 
-use pinion_core::command::{Action, Spec, find};
-use pinion_core::dump;
-use pinion_core::resp::{Arguments, Limits, Next, Parser, Request, parse_i64};
-use pinion_shard::rdb::Format;
+use pinion_command::{Action, Spec, find};
+use pinion_protocol::dump;
+use pinion_protocol::resp::{Arguments, Limits, Next, Parser, Request, parse_i64};
+use pinion_state::rdb::Format;
 
 use super::clients::fields;
 use super::documentation::{help_names, without_prose};

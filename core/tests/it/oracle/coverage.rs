@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_core::command::{Kind, Spec, TABLE, key_uses};
+use pinion_command::{Kind, Spec, TABLE, key_uses};
 
 use super::compare::parsed;
 use super::differential::{PIPELINES_PER_ROUND, pipeline};

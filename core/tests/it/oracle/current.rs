@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use pinion_wal::seeds;
+use pinion_testkit::seeds;
 
 use super::differential::{COMMANDS_DEFAULT, differential, pipeline};
 use super::generate::Generator;

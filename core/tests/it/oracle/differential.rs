@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use pinion_core::command::{Action, Spec, key_uses};
-use pinion_core::resp;
-use pinion_shard::ValueType;
-use pinion_shard::rdb::{self, Format};
-use pinion_wal::seeds;
+use pinion_command::{Action, Spec, key_uses};
+use pinion_protocol::resp;
+use pinion_state::ValueType;
+use pinion_state::rdb::{self, Format};
+use pinion_testkit::seeds;
 
 use super::compare::{checks_types_first, differs_by_design, parsed, shown, word};
 use super::generate::{Generator, Request};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use pinion_core::command::{Spec, TABLE};
+use pinion_command::{Spec, TABLE};
 
 use super::process::{Scratch, Server};
 use super::reference::Reference;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pinion_core::command::{Kind, key_uses};
-use pinion_wal::seeds;
+use pinion_command::{Kind, key_uses};
+use pinion_testkit::seeds;
 
 use super::compare::{parsed, shown, word};
 use super::differential::is_comparable;

@@ -1,7 +1,7 @@
 //! The hash-field expiry commands, which the reference server lacks. The replies are those of Redis 7.4.
 
-use pinion_core::host::sim::NodeOptions;
-use pinion_wal::seeds;
+use pinion_server_testkit::NodeOptions;
+use pinion_testkit::seeds;
 
 use super::differential::{RESTART_MS, compare, exchange};
 use super::generate::Generator;

@@ -135,7 +135,7 @@ impl Generator {
 
     /// Chooses the family of a round. Without a focus, most keys would have the wrong type for a command.
     pub(super) fn begin_round(&mut self, round: usize) {
-        let only = pinion_wal::seeds::size("PINION_ORACLE_FAMILY", u64::MAX);
+        let only = pinion_testkit::seeds::size("PINION_ORACLE_FAMILY", u64::MAX);
         let turn = if only == u64::MAX { round } else { only as usize };
         self.focus = FAMILIES.get(turn % (FAMILIES.len() + 1)).copied();
     }

@@ -3,7 +3,7 @@
 //! Redis stores the result of a PFCOUNT of one key in the sketch. It also keeps the elements that a
 //! PFADD added before it found the sketch corrupted. Pinion does neither.
 
-use pinion_core::host::sim::NodeOptions;
+use pinion_server_testkit::NodeOptions;
 
 use super::compare::word;
 use super::generate::Request;

@@ -1,6 +1,6 @@
 //! Checks of lists beyond single replies: their whole content, and their reported size.
 
-use pinion_core::host::sim::NodeOptions;
+use pinion_server_testkit::NodeOptions;
 
 use super::simulated::Simulated;
 use super::wire::{Peer, Value};

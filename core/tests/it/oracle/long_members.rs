@@ -1,6 +1,6 @@
 //! Fields and members around and above 32 KiB, against the reference server.
 
-use pinion_wal::seeds;
+use pinion_testkit::seeds;
 
 use super::interruption::Interruption;
 use super::process::Server;

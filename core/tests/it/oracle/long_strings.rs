@@ -1,6 +1,6 @@
 //! Strings that are stored in pieces, against the reference server.
 
-use pinion_wal::seeds;
+use pinion_testkit::seeds;
 
 use super::interruption::Interruption;
 use super::process::Server;

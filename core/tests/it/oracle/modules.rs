@@ -1,7 +1,7 @@
 //! JSON documents and Bloom filters: limits, restarts, payloads and random input.
 
-use pinion_wal::fuzz::{Rounds, scribble};
-use pinion_wal::seeds;
+use pinion_testkit::fuzz::{Rounds, scribble};
+use pinion_testkit::seeds;
 use serde_json::json;
 
 use super::interruption::Interruption;
@@ -218,7 +218,7 @@ fn fuzz_json_commands() {
             let (reply, shown) = (node.ask(&command), super::compare::shown(&command));
             let Some(after) = read(node) else { break };
             assert!(after == before || !matches!(reply, Value::Error(_)), "{shown}: {reply:?}");
-            let canonical = pinion_shard::operation::json::canonical(&after);
+            let canonical = pinion_state::operation::json::canonical(&after);
             assert_eq!(canonical.as_ref(), Ok(&after), "{shown} on {}", parse(&before));
             before = after;
         }

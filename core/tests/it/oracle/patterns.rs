@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pinion_shard::glob_matches;
-use pinion_wal::seeds;
+use pinion_state::glob_matches;
+use pinion_testkit::seeds;
 
 use super::process::Server;
 use super::wire::{Connection, Peer, Value};

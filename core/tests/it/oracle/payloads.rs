@@ -1,7 +1,7 @@
 //! Payloads of DUMP travel both ways.
 
-use pinion_core::dump::{check, dump, restore};
-use pinion_wal::seeds;
+use pinion_protocol::dump::{check, dump, restore};
+use pinion_testkit::seeds;
 
 use super::process::Server;
 use super::wire::{Connection, Peer, Value};

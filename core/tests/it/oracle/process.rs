@@ -56,12 +56,16 @@ impl Server {
     /// The oracle; nothing where it is not installed.
     pub(super) fn redis(arguments: &[&str]) -> Option<Server> {
         if !Path::new(REDIS).exists() {
-            pinion_wal::skip::not_run(&format!("needs {REDIS}. On Debian 12: apt-get install redis-server"));
+            pinion_testkit::skip::not_run(&format!(
+                "needs {REDIS}. On Debian 12: apt-get install redis-server"
+            ));
             return None;
         }
         let version = version_of(Path::new(REDIS));
         if !version.contains("v=7.0.15 ") {
-            pinion_wal::skip::not_run(&format!("needs Redis 7.0.15 of Debian 12, but {REDIS} is {version}"));
+            pinion_testkit::skip::not_run(&format!(
+                "needs Redis 7.0.15 of Debian 12, but {REDIS} is {version}"
+            ));
             return None;
         }
         Some(Server::redis_at(Path::new(REDIS), arguments))

@@ -1,9 +1,9 @@
 //! Sessions of several clients with pub/sub, keyspace notifications and tracking give the same
 //! replies and pushes as on the reference server.
 
-use pinion_core::host::sim::{ClientId, Node, NodeOptions};
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::seeds;
+use pinion_server_testkit::{ClientId, Node, NodeOptions};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_testkit::seeds;
 
 use super::process::Server;
 use super::wire::{Connection, Peer, Value};

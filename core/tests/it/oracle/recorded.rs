@@ -3,9 +3,9 @@
 //! In a recording, a sequence begins with a `# title` line and starts from an empty database. Each further line is
 //! a command, an arrow and the reply in RESP2. In the recordings of modules, a backtick stands for an escaped double quote.
 
-use pinion_core::host::sim::{Cluster, ClusterClient, NodeOptions};
-use pinion_shard::members::Level;
-use pinion_wal::seeds;
+use pinion_server_testkit::{Cluster, ClusterClient, NodeOptions};
+use pinion_state::members::Level;
+use pinion_testkit::seeds;
 
 use super::generate::Request;
 use super::process::Server;

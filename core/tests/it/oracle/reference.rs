@@ -25,7 +25,7 @@ fn has_word(request: &[Vec<u8>], wanted: &str) -> bool {
 }
 
 fn is_integer(word: &[u8]) -> bool {
-    pinion_core::resp::parse_i64(word).is_some()
+    pinion_protocol::resp::parse_i64(word).is_some()
 }
 
 /// Whether the range of a BITCOUNT or BITPOS is well formed.

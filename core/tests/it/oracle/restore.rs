@@ -1,9 +1,9 @@
 //! DUMP and RESTORE of collections: recorded, large, malformed and mutated payloads.
 
-use pinion_core::config::DebugAccess;
-use pinion_core::host::sim::NodeOptions;
-use pinion_shard::rdb;
-use pinion_wal::seeds;
+use pinion_config::DebugAccess;
+use pinion_server_testkit::NodeOptions;
+use pinion_state::rdb;
+use pinion_testkit::seeds;
 
 use super::compare::comparable;
 use super::differential::exchange;
@@ -52,7 +52,7 @@ fn unhex(hex: &str) -> Vec<u8> {
 /// Adds a version and a checksum.
 pub(super) fn seal(content: &[u8], version: u16) -> Vec<u8> {
     let summed = [content, &version.to_le_bytes()].concat();
-    [&summed[..], &rdb::crc64(0, &summed).to_le_bytes()].concat()
+    [&summed[..], &pinion_state::rdb::crc64(0, &summed).to_le_bytes()].concat()
 }
 
 /// Sends a command that has a payload in the place of `?`.

@@ -1,7 +1,7 @@
 //! Scripts and functions give the same replies as in Redis, and leave the same keys.
 
-use pinion_core::host::sim::NodeOptions;
-use pinion_wal::seeds;
+use pinion_server_testkit::NodeOptions;
+use pinion_testkit::seeds;
 
 use super::process::Server;
 use super::simulated::{Simulated, wall_ms};

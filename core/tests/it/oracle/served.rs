@@ -1,6 +1,6 @@
 //! The server itself, over its sockets and disks, against the oracle.
 
-use pinion_wal::seeds;
+use pinion_testkit::seeds;
 
 use super::differential::{COMMANDS_DEFAULT, differential};
 use super::interruption::{Interruption, write_tables};
@@ -59,7 +59,7 @@ fn the_server_answers_as_the_oracle() {
 /// Every command of the oracle is served, or answers that it is not yet.
 #[test]
 fn every_command_of_the_oracle_is_served_or_comes_later() {
-    use pinion_core::command::{LATER, lookup};
+    use pinion_command::{LATER, lookup};
     let Some(redis) = Server::redis(&[]) else { return };
     let mut oracle = Connection::open(redis.address).expect("it answers");
     let Value::Array(names) = oracle.ask(&[b"COMMAND".to_vec(), b"LIST".to_vec()]) else { panic!("a list") };

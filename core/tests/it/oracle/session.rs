@@ -1,10 +1,10 @@
 //! What is answered without any group: errors and local commands, of one connection held in memory.
 
-use pinion_core::acl::Users;
-use pinion_core::command::{Action, Client, CommandId, Server, Verdict, answer, resolve};
-use pinion_core::resp::{Arguments, Encoder, Limits, Next, Parser, Protocol};
-use pinion_wal::fuzz::Rounds;
-use pinion_wal::seeds;
+use pinion_command::acl::Users;
+use pinion_command::{Action, Client, CommandId, Server, Verdict, answer, resolve};
+use pinion_protocol::resp::{Arguments, Encoder, Limits, Next, Parser, Protocol};
+use pinion_testkit::fuzz::Rounds;
+use pinion_testkit::seeds;
 
 use super::compare::{checks_types_first, differs_by_design, shown};
 use super::generate::Generator;
@@ -87,7 +87,7 @@ impl Session {
                 Ok((_, Action::Local(local))) => {
                     let done = answer(local, &request, &mut self.client, &self.server, &mut self.out);
                     said.push(Said::Reply);
-                    if done == pinion_core::command::Done::Close {
+                    if done == pinion_command::Done::Close {
                         return (said, true);
                     }
                 }

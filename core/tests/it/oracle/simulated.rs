@@ -2,10 +2,10 @@
 
 use std::io::ErrorKind;
 
-use pinion_core::host::sim::{ClientId, Node, NodeOptions};
-use pinion_core::resp::parse_i64;
-use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
-use pinion_wal::seeds;
+use pinion_protocol::resp::parse_i64;
+use pinion_server_testkit::{ClientId, Node, NodeOptions};
+use pinion_testkit::disk::{Faults, Pattern, SimDisk};
+use pinion_testkit::seeds;
 
 use super::differential::{COMMANDS_DEFAULT, differential};
 use super::interruption::{Interruption, write_tables};

@@ -1,7 +1,7 @@
 //! SORT and SORT_RO.
 
-use pinion_core::host::sim::NodeOptions;
-use pinion_wal::seeds;
+use pinion_server_testkit::NodeOptions;
+use pinion_testkit::seeds;
 
 use super::compare::word;
 use super::generate::Request;

@@ -1,6 +1,6 @@
 //! Masks the clock readings in the replies of stream commands, and compares whole streams.
 
-use pinion_core::resp::parse_i64;
+use pinion_protocol::resp::parse_i64;
 
 use super::compare::word;
 use super::reference::Reference;

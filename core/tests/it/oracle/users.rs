@@ -1,8 +1,8 @@
 //! Random rules of users: both servers take or refuse them alike, show them alike, and allow the same commands.
 
-use pinion_core::command::{TABLE, lookup};
-use pinion_core::host::sim::NodeOptions;
-use pinion_wal::seeds;
+use pinion_command::{TABLE, lookup};
+use pinion_server_testkit::NodeOptions;
+use pinion_testkit::seeds;
 
 use super::compare::{parsed, shown, waits_long};
 use super::generate::{Generator, Request};

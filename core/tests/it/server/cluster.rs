@@ -12,7 +12,7 @@ const CLI: &str = "/usr/bin/redis-cli";
 /// What a program said that ended well; nothing where it is not installed.
 fn said(program: &str, arguments: &[&str]) -> Option<String> {
     if !Path::new(program).exists() {
-        pinion_wal::skip::not_run(&format!("needs {program}. On Debian: apt-get install redis-tools"));
+        pinion_testkit::skip::not_run(&format!("needs {program}. On Debian: apt-get install redis-tools"));
         return None;
     }
     let output = Command::new(program).args(arguments).output().expect("it was there just now");

@@ -1,6 +1,6 @@
 //! How clients come to the real server, and how they go.
 
-#[path = "../../../command/src/protocol/tls/testing.rs"]
+#[path = "../../../protocol/src/tls/testing.rs"]
 pub mod testing;
 
 use std::io::{Read, Write};

@@ -65,7 +65,7 @@ fn a_cpu_outside_the_affinity_mask_can_be_used() {
     let Some(cpus) = super::cpus(2) else { return };
     let (inherited, isolated) = cpus.split_once(',').unwrap();
     let start = || {
-        pinion_core::pin::pin(inherited.parse().unwrap()).unwrap();
+        pinion_runtime::pin::pin(inherited.parse().unwrap()).unwrap();
         Server::start(&scratch, &["--cores", isolated, "--memory", "128MiB"])
     };
     let server = std::thread::scope(|scope| scope.spawn(start).join().unwrap());

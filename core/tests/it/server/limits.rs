@@ -27,7 +27,7 @@ pub(super) fn cap_memory(server: &Server) {
 fn on_smallest_server(name: &str, cores: usize, check: impl FnOnce(&Server)) {
     let Some(cpus) = cpus(cores) else { return };
     let scratch = Scratch::new(&format!("limits-{name}-{cores}"));
-    let memory = (pinion_core::config::MEMORY_BYTES_PER_CORE_MIN * cores as u64).to_string();
+    let memory = (pinion_config::MEMORY_BYTES_PER_CORE_MIN * cores as u64).to_string();
     let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &memory, "--groups", "8"]);
     cap_memory(&server);
     check(&server);

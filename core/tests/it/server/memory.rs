@@ -342,7 +342,7 @@ fn long_values_in_many_groups_stay_within_the_bound() {
     let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &memory, "--groups", "32"]);
     let in_group = |group: u16| {
         let mut names = (0..).map(|number: u32| number.to_string());
-        names.find(|name| pinion_shard::Key::new(name.as_bytes()).slot().0 / 512 == group).unwrap()
+        names.find(|name| pinion_state::Key::new(name.as_bytes()).slot().0 / 512 == group).unwrap()
     };
     let (keys, mut rng) = (Vec::from_iter((0..32).map(in_group)), fastrand::Rng::with_seed(1));
     let value = String::from_iter(std::iter::repeat_with(|| rng.alphanumeric()).take(1 << 20)).repeat(15);
@@ -414,7 +414,7 @@ fn suspended_replies_hold_no_long_element() {
 #[test]
 fn an_element_in_a_suspended_reply_is_caught() {
     let test = "server::memory::suspended_replies_hold_no_long_element";
-    pinion_core::planted::assert_caught("reply-suspended-within-element", &[test]);
+    pinion_io::planted::assert_caught("reply-suspended-within-element", &[test]);
 }
 
 #[test]

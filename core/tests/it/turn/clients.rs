@@ -1,7 +1,7 @@
 //! What clients see of each other and do to each other, over several cores.
 
-use pinion_core::acl::Users;
-use pinion_core::publish::Published;
+use pinion_command::acl::Users;
+use pinion_mesh::publish::Published;
 
 use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use pinion_core::cluster::Advertising;
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_wal::disk::sim::{Faults, SimDisk};
+use pinion_cluster::routing::Advertising;
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_testkit::disk::{Faults, SimDisk};
 
 use super::*;
 
@@ -49,7 +49,7 @@ fn the_keys_of_a_slot_are_counted_and_listed_alone() {
     let mut node = cluster_node(2, 4, Vec::new());
     let clients = [node.connect(0), node.connect(1)];
     // `{06S}` is in slot 0, `b` in 3300, whose neighbours hold `{1tx}` and `{MG9}`.
-    let slot = |name: &str| pinion_shard::Key::new(name.as_bytes()).slot().0;
+    let slot = |name: &str| pinion_state::Key::new(name.as_bytes()).slot().0;
     let middle = slot("b");
     let beside = |slot_wanted: u16| {
         (0..).map(|n| format!("{{{n}}}")).find(|name| slot(name) == slot_wanted).expect("some name")

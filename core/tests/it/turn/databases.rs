@@ -1,7 +1,7 @@
 //! Databases, key counts and SCAN cursors on a simulated node.
 
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_wal::disk::sim::Pattern;
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_testkit::disk::Pattern;
 
 use super::node::{fresh, start};
 use super::*;

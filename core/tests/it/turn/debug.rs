@@ -1,10 +1,11 @@
 //! `maxmemory`, MEMORY and DEBUG.
 
+use pinion_config::{DebugAccess, Live};
+use pinion_mesh::publish::Published;
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_testkit::disk::{Faults, SimDisk};
+
 use super::*;
-use pinion_core::config::{DebugAccess, Live};
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_core::publish::Published;
-use pinion_wal::disk::sim::{Faults, SimDisk};
 
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 

@@ -1,10 +1,10 @@
 //! No client holds up a core: what one turn takes in is bounded, whatever is asked of it, and everybody's turn comes.
 
+use pinion_cluster::exchange::execute::{REPLY_BYTES_MAX, SCANS_MAX};
+use pinion_server::connection::portion::{COMMANDS_MAX, LONG_COMMANDS_MIN, UNSEEN_COMMANDS_MAX};
+use pinion_server_testkit::NodeOptions;
+
 use super::*;
-use pinion_core::host::sim::NodeOptions;
-use pinion_core::turn::portion::{
-    COMMANDS_MAX, LONG_COMMANDS_MIN, REPLY_BYTES_MAX, SCANS_MAX, UNSEEN_COMMANDS_MAX,
-};
 
 const LONG_BYTES: usize = 256 << 10;
 /// With its head and its end.

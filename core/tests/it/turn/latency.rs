@@ -3,17 +3,18 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use pinion_config::Live;
+use pinion_io::Mono;
+use pinion_io::disk::OpKind;
+use pinion_io::task::Class;
+use pinion_mesh::publish::Published;
+use pinion_metrics::series::{Sample, Series};
+use pinion_runtime::{Action, ConnId, Event, Inbox, Machine, Outbox};
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_state::Now;
+use pinion_testkit::disk::{Fault, Faults, Rule, SimDisk};
+
 use super::*;
-use pinion_core::config::Live;
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_core::host::{Machine, Now};
-use pinion_core::publish::Published;
-use pinion_core::series::{Sample, Series};
-use pinion_core::{Action, ConnId, Event, Inbox, Outbox};
-use pinion_wal::Mono;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};
-use pinion_wal::task::Class;
 
 /// Longer than anything that nobody made slow, in ticks: 5 ms.
 const QUIET: u64 = 5_000_000;
@@ -113,7 +114,7 @@ fn an_apply_that_waits_for_the_disk_is_told_as_apply() {
         let flushed = |node: &mut Node| node.machines().all(|core| core.counters().memtable_bytes == 0);
         assert!(node.run_until(MILLIS, flushed), "rows stay in memory");
         node.run_until(500, |_| false);
-        let disk = node.crash_with(pinion_wal::disk::sim::Pattern::Nothing);
+        let disk = node.crash_with(pinion_testkit::disk::Pattern::Nothing);
         let mut node = start(disk, &options);
         // From the core that does not own the key, if there are two.
         let clients: Vec<ClientId> = (0..usize::from(cores)).map(|core| node.connect(core)).collect();
@@ -187,7 +188,8 @@ fn a_backlog_is_part_of_what_stages_name() {
     let records: Vec<_> = node.machines().flat_map(|core| core.slow().slowest().cloned()).collect();
     for (number, sent) in sent.into_iter().enumerate() {
         let words = [b"GET".to_vec(), format!("key:{number}").into_bytes()];
-        let record = records.iter().find(|record| pinion_core::slow::sketch::show(&record.sketch) == words);
+        let record =
+            records.iter().find(|record| pinion_metrics::slow::sketch::show(&record.sketch) == words);
         let (named, waited) =
             (record.expect("all are kept").whole_nanos(), node.now().mono.nanos_since(sent));
         assert!(waited > QUIET && waited.abs_diff(named) * 20 <= waited, "{number}: {named} of {waited} ns");
@@ -284,10 +286,10 @@ fn clients_wait_for_what_stages_name() {
         waited.insert(format!("key:{number}"), node.now().mono.nanos_since(begun));
     }
     let records = node.machines().flat_map(|core| core.slow().slowest().cloned()).collect();
-    let records = pinion_core::slow::slowest(records, 1_000);
+    let records = pinion_metrics::slow::slowest(records, 1_000);
     assert_eq!(records.len(), 1_000);
     for record in &records {
-        let key = pinion_core::slow::sketch::show(&record.sketch).swap_remove(1);
+        let key = pinion_metrics::slow::sketch::show(&record.sketch).swap_remove(1);
         let waited = waited[str::from_utf8(&key).expect("a key of ours")];
         let unnamed = waited.abs_diff(record.whole_nanos());
         assert!(

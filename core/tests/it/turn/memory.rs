@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use pinion_core::host::Now;
-use pinion_core::message::ReadAfter;
-use pinion_core::turn::owner::{Held, Owner, OwnerReport};
-use pinion_shard::{Batch, BatchBuf, Command, GroupId, Key, Read, Replies, Reply, ReplyError, ReplyTo};
-use pinion_wal::Mono;
+use pinion_cluster::routing::owner::{Held, Owner, OwnerReport, ReadAfter};
+use pinion_io::Mono;
+use pinion_state::{Batch, BatchBuf, Command, Key, Now, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_wal::GroupId;
 
 /// Bytes of batches that may wait, per group.
 const WAITING_BYTES_MAX: usize = 4 << 20;
@@ -242,7 +241,7 @@ impl Owner for MemoryGroups {
 
     fn set_scrub_bytes_per_second(&mut self, _: u64) {}
 
-    fn storage(&self) -> pinion_core::storage::Storage {
+    fn storage(&self) -> pinion_metrics::storage::Storage {
         Default::default()
     }
 

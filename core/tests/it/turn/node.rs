@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_testkit::disk::{Faults, PATTERNS, Pattern, SimDisk};
+
 use super::pipelines::step;
 use super::*;
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_wal::disk::sim::{Faults, PATTERNS, Pattern, SimDisk};
 
 pub(super) fn start(disk: SimDisk, options: &NodeOptions) -> Node {
     let mut node = Node::start(disk, options).map_err(|failed| failed.1).expect("the node starts");
@@ -64,7 +65,7 @@ fn random_pipelines_survive_crashes_and_other_numbers_of_cores() {
 
 /// How many rounds a long test runs; `PINION_ROUNDS` multiplies it.
 fn rounds(default: u64) -> u64 {
-    default * pinion_wal::seeds::size("PINION_ROUNDS", 1)
+    default * pinion_testkit::seeds::size("PINION_ROUNDS", 1)
 }
 
 /// D1: whatever was answered before a crash at any moment is there after it.
@@ -181,15 +182,15 @@ fn a_failed_sync_ends_the_core_and_acknowledges_nothing() {
     let client = node.connect(0);
     expect(&mut node, client, &words("SET k 1"), "+OK\r\n");
     let faults = Faults::default().with(
-        pinion_wal::disk::OpKind::Write,
+        pinion_io::disk::OpKind::Write,
         1,
         true,
-        pinion_wal::disk::sim::Fault::Error(5),
+        pinion_testkit::disk::Fault::Error(5),
     );
     node.disk_mut().expect("a node has a disk").set_faults(faults);
     node.send(client, &words("SET k 2"));
     node.run_until(1_000, |node| node.any_exit().is_some());
-    assert!(matches!(node.any_exit(), Some(pinion_core::Exit::Poisoned(_))), "{:?}", node.any_exit());
+    assert!(matches!(node.any_exit(), Some(pinion_runtime::Exit::Poisoned(_))), "{:?}", node.any_exit());
     assert!(!node.received(client).starts_with(b"+"), "acknowledged after a failed write");
     let mut disk = node.crash_with(Pattern::Everything);
     disk.set_faults(Faults::default());

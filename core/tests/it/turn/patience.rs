@@ -1,8 +1,9 @@
 //! Clients that are closed for what they do not do.
 
+use pinion_config::Live;
+use pinion_mesh::publish::Published;
+
 use super::*;
-use pinion_core::config::Live;
-use pinion_core::publish::Published;
 
 /// A node with these settings; they are its own, to be changed by clients.
 fn node(seed: u64, cores: u16, settings: &[(&str, &str)]) -> Host {

@@ -1,6 +1,6 @@
 //! What these tests check can fail: each planted bug is caught by one of them, and the same run is clean without it.
 
-use pinion_core::planted::{assert_caught, plant};
+use pinion_io::planted::{assert_caught, plant};
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn caught(bug: &'static str, check: fn()) {
 
 /// BITFIELD reads or writes, so both can belong to one relaxed run.
 fn pipeline_of_one_key() {
-    let mut node = super::node::fresh(&pinion_core::host::sim::NodeOptions::small(2, 4, seed(41)));
+    let mut node = super::node::fresh(&pinion_server_testkit::NodeOptions::small(2, 4, seed(41)));
     let client = connect_relaxed(&mut node, 0);
     let pipeline = ["BITFIELD k SET u8 0 1", "BITFIELD k GET u8 0"].map(words).concat();
     expect(&mut node, client, &pipeline, "*1\r\n:0\r\n*1\r\n:1\r\n");

@@ -1,7 +1,8 @@
 //! Bounds: slow readers, long pipelines, overload, stop.
 
+use pinion_mesh::publish::Published;
+
 use super::*;
-use pinion_core::publish::Published;
 
 /// O1: a client that does not read is not read from; when it reads again, every reply comes, in order.
 #[test]
@@ -298,7 +299,7 @@ fn a_pipeline_longer_than_the_ring_is_answered_whole() {
     let mut host =
         memory_node(seed(14), 2, 4, World { receive_bytes_max: 1 << 20, ..World::default() }, |_| {});
     let client = host.connect(0);
-    let count = 3 * pinion_core::conn::PENDING_REPLIES_MAX;
+    let count = 3 * pinion_server::connection::conn::PENDING_REPLIES_MAX;
     let pipeline: Vec<u8> =
         (0..count).flat_map(|number| words(&format!("INCR key:{}", number % 3))).collect();
     let expected: String = (0..count).map(|number| format!(":{}\r\n", number / 3 + 1)).collect();
@@ -340,7 +341,7 @@ fn a_stop_answers_what_is_in_flight() {
     for client in clients {
         assert!(host.is_closed(client));
     }
-    assert_eq!(host.exit(0), Some(&pinion_core::Exit::Stopped));
+    assert_eq!(host.exit(0), Some(&pinion_runtime::Exit::Stopped));
     host.machines().for_each(Core::check);
 }
 

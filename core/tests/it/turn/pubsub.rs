@@ -1,6 +1,6 @@
 //! Pub/sub, keyspace notifications and tracking on one simulated node.
 
-use pinion_core::host::sim::{Node, NodeOptions};
+use pinion_server_testkit::{Node, NodeOptions};
 
 use super::node::fresh;
 use super::*;
@@ -28,9 +28,9 @@ fn invalidation(key: &str) -> String {
 #[test]
 fn slow_subscriber_is_disconnected_and_delays_nobody() {
     let mut host = memory_node(seed(700), 2, 2, World::default(), |settings| {
-        let mut live = pinion_core::config::Live::default();
+        let mut live = pinion_config::Live::default();
         live.clients.output = live.clients.output.with("pubsub 1mb 0 0").expect("it is valid");
-        settings.live = pinion_core::publish::Published::new(live);
+        settings.live = pinion_mesh::publish::Published::new(live);
     });
     let [slow, fast, publisher] = [1, 1, 0].map(|core| host.connect(core));
     for subscriber in [slow, fast] {
@@ -143,7 +143,7 @@ fn invalidation_does_not_overtake_the_reply_with_the_old_value() {
     let [reader, writer] = [0, 0].map(|core| node.connect(core));
     say(&mut node, reader, "HELLO 3; PINION ORDER RELAXED; CLIENT TRACKING on");
     let routes = Routes::of(node.machine_mut(0).owner().layout());
-    let is_local = |key: &&str| routes.of_key(&pinion_shard::Key::new(key.as_bytes())).core == CoreId(0);
+    let is_local = |key: &&str| routes.of_key(&pinion_state::Key::new(key.as_bytes())).core == CoreId(0);
     let (local, stalled): (Vec<&str>, Vec<&str>) = "a b c d e f g h".split(' ').partition(is_local);
     say(&mut node, writer, &format!("SET {} old", local[0]));
     node.pause(1, 400);

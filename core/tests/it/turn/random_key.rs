@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_testkit::disk::{Faults, SimDisk};
+
 use super::*;
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_wal::disk::sim::{Faults, SimDisk};
 
 /// Every key comes up, none that is not there does, and nothing is nil only when there is none.
 #[test]

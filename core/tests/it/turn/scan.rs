@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_testkit::disk::{Faults, PATTERNS, SimDisk};
+
 use super::*;
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_wal::disk::sim::{Faults, PATTERNS, SimDisk};
 
 /// Keys that are there from the first page to the last.
 const STEADY: usize = 300;

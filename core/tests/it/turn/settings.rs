@@ -1,8 +1,9 @@
 //! CONFIG SET, RESETSTAT and REWRITE, SAVE and its kin, SHUTDOWN.
 
+use pinion_config::Live;
+use pinion_mesh::publish::Published;
+
 use super::*;
-use pinion_core::config::Live;
-use pinion_core::publish::Published;
 
 /// What CONFIG GET shows here.
 fn shown() -> Live {

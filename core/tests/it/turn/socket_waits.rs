@@ -1,11 +1,11 @@
 //! The waits of a request before its first stage and after its last one.
 
+use pinion_config::Live;
+use pinion_mesh::publish::Published;
+use pinion_metrics::slow::{Record, SLOWEST_MAX, sketch};
+use pinion_runtime::{Inbox, Machine, Outbox};
+
 use super::*;
-use pinion_core::config::Live;
-use pinion_core::host::Machine;
-use pinion_core::publish::Published;
-use pinion_core::slow::{Record, SLOWEST_MAX, sketch};
-use pinion_core::{Inbox, Outbox};
 
 const MS: u64 = 1_000_000;
 

@@ -1,6 +1,6 @@
 //! An idle server returns the disk space of removed keys.
 
-use pinion_core::host::sim::Node;
+use pinion_server_testkit::Node;
 
 use super::databases::{ask, repeat, roomy};
 use super::node::fresh;
@@ -82,7 +82,7 @@ fn flushing_a_small_database_does_not_rewrite_a_large_one() {
     }
     node.run_until(60_000, |_| false);
     let groups = node.machines().next().unwrap().owner();
-    let tree = groups.machine(pinion_shard::FIRST_DATA_GROUP).unwrap().tree();
+    let tree = groups.machine(pinion_state::FIRST_DATA_GROUP).unwrap().tree();
     assert_eq!(tree.metrics().work.compaction_bytes, 0);
 }
 

@@ -1,7 +1,7 @@
 //! LATENCY: what takes long on any core is told on every core.
 
-use pinion_core::config::Live;
-use pinion_core::publish::Published;
+use pinion_config::Live;
+use pinion_mesh::publish::Published;
 
 use super::*;
 

@@ -1,9 +1,10 @@
 //! Stages sum exactly; what the server says about itself comes from all of its cores.
 
+use pinion_config::Live;
+use pinion_mesh::publish::Published;
+use pinion_metrics::stages::{STAGES, Stage};
+
 use super::*;
-use pinion_core::config::Live;
-use pinion_core::publish::Published;
-use pinion_core::stages::{STAGES, Stage};
 
 /// The stages of every request sum to the time from its last byte read to its send submitted, on every core.
 #[test]
@@ -174,7 +175,7 @@ fn the_slowest_requests_keep_their_stages() {
         let slowest = core.slow().slowest().next().expect("something was slow").whole_nanos();
         assert!(slowest.abs_diff(whole) <= whole / 50, "the slowest took {whole} ns, not {slowest}");
     }
-    let records = pinion_core::slow::slowest(records, 1_000);
+    let records = pinion_metrics::slow::slowest(records, 1_000);
     assert_eq!(records.len(), 1_000);
     for record in &records {
         assert!(!record.sketch.is_empty() && !record.peer.is_empty(), "{record:?}");

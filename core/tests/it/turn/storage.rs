@@ -1,9 +1,10 @@
 //! What rows take and cost, and damage that nobody reads.
 
+use pinion_metrics::storage::{FIGURES, Storage};
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_testkit::disk::{Faults, Pattern, SimDisk};
+
 use super::*;
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_core::storage::{FIGURES, Storage};
-use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
 
 fn start(disk: SimDisk, options: &NodeOptions) -> Node {
     let mut node = Node::start(disk, options).map_err(|failed| failed.1).expect("the node starts");

@@ -1,8 +1,8 @@
 //! Load sampling and PINION KEYVIZ on real groups.
 
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_shard::{SLOT_COUNT, Slot};
-use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_state::{SLOT_COUNT, Slot};
+use pinion_testkit::disk::{Faults, Pattern, SimDisk};
 
 use super::node::{fresh, start};
 use super::*;

@@ -1,7 +1,7 @@
 //! Transactions and hashes on real groups, with several clients and cores.
 
-use pinion_core::host::sim::{Node, NodeOptions};
-use pinion_wal::disk::sim::{Faults, Pattern};
+use pinion_server_testkit::{Node, NodeOptions};
+use pinion_testkit::disk::{Faults, Pattern};
 
 use super::node::{fresh, start};
 use super::*;

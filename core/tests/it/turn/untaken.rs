@@ -1,7 +1,8 @@
 //! Clients that do not read, or not yet.
 
+use pinion_server::connection::conn::{PROBATION_BYTES, UNSENT_BYTES_MAX};
+
 use super::*;
-use pinion_core::conn::{PROBATION_BYTES, UNSENT_BYTES_MAX};
 
 /// Sets the key `k`; answers the reply to its GET.
 fn set_value(host: &mut Host, bytes: usize) -> String {

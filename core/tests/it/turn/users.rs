@@ -2,12 +2,13 @@
 
 use std::net::Ipv4Addr;
 
+use pinion_config::Live;
+use pinion_mesh::publish::Published;
+use pinion_protocol::resp::limits::{ARGUMENTS_UNAUTHENTICATED_MAX, BULK_UNAUTHENTICATED_BYTES_MAX};
+
 use super::databases::ask;
 use super::node::fresh;
 use super::*;
-use pinion_core::config::Live;
-use pinion_core::publish::Published;
-use pinion_core::resp::limits::{ARGUMENTS_UNAUTHENTICATED_MAX, BULK_UNAUTHENTICATED_BYTES_MAX};
 
 const NO_PERMISSION: &str = "-NOPERM this user has no permissions to run the";
 const NO_KEY: &str = "-NOPERM this user has no permissions to access one of the keys used as arguments\r\n";

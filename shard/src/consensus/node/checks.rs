@@ -147,7 +147,7 @@ fn check_append(raw: &RawNode<EntryCache>, message: &Message) -> Result<(), Misu
         .iter()
         .map(|entry| (entry.index, entry.term))
         .chain([(message.index, message.log_term)]);
-    let is_ignored = message.index < log.committed && crate::planted::is("committed-entries-unchecked");
+    let is_ignored = message.index < log.committed && pinion_io::planted::is("committed-entries-unchecked");
     // A member that has forgotten its vote lets two leaders share a term, so equal terms prove nothing.
     let has_other_data = |sent: &Entry| {
         raw.store()

@@ -1,10 +1,10 @@
 //! Entries that Raft counts as there, and that only the log has.
 
+use pinion_state::ReplicaId;
 use pinion_wal::LogIndex;
 use raft::eraftpb::Entry;
 
 use super::Node;
-use crate::ReplicaId;
 
 impl Node {
     /// Takes entries that are applied out of memory, as few as leave `bytes`.

@@ -13,14 +13,14 @@
 //!
 //! The sender reads evicted entries back from its log, and then answers the same pre-vote again.
 
+use pinion_io::planted;
+use pinion_state::limits::FRAME_ENTRIES_MAX;
 use pinion_wal::{LogIndex, Term};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{GetEntriesContext, StateRole, Storage};
 
 use super::Node;
 use crate::consensus::storage::LogPoint;
-use crate::limits::FRAME_ENTRIES_MAX;
-use crate::planted;
 
 /// Entries that came with the refusal of a pre-vote.
 pub(super) struct Tail {

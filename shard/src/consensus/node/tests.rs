@@ -242,7 +242,7 @@ fn transcript(seed: u64) -> String {
 #[test]
 fn elections_depend_on_the_seed_alone() {
     const CHILD: &str = "PINION_TRANSCRIPT_CHILD";
-    let seed = pinion_wal::seeds::seed(42);
+    let seed = pinion_testkit::seeds::seed(42);
     let mine = transcript(seed);
     if std::env::var_os(CHILD).is_some() {
         println!("transcript {:016x}", xxhash_rust::xxh3::xxh3_64(mine.as_bytes()));
@@ -266,7 +266,7 @@ fn elections_depend_on_the_seed_alone() {
 /// Whatever a peer sends, `raft` does not panic: it is refused or ignored.
 #[test]
 fn random_messages_are_refused_or_harmless() {
-    let seed = pinion_wal::seeds::seed(7);
+    let seed = pinion_testkit::seeds::seed(7);
     let mut rand = fastrand::Rng::with_seed(seed);
     let mut refused = 0;
     for round in 0..300 {
@@ -515,4 +515,4 @@ fn logs_that_diverge_after_many_uncommitted_entries_elect_a_leader() {
 }
 
 /// The empty entries that one message carries.
-const TAIL_ENTRIES: usize = crate::limits::ENTRY_BYTES_MAX / 64;
+const TAIL_ENTRIES: usize = pinion_state::limits::ENTRY_BYTES_MAX / 64;

@@ -1,17 +1,17 @@
 //! When a replica campaigns, and when a leader without a quorum steps down.
 //!
 //! The setting `election-timeout` adds ticks to these two waits, and changes nothing else. A lease lasts
-//! [`LEASE_MS`](crate::limits::LEASE_MS), and a replica that has confirmed one neither votes nor campaigns
+//! [`LEASE_MS`](pinion_state::limits::LEASE_MS), and a replica that has confirmed one neither votes nor campaigns
 //! for [`ELECTION_TICKS`], under every value. So leases are safe whichever values the replicas have (L1).
 //!
 //! The rejected alternative is a lease that grows with the setting. Every replica would then have to know
 //! the longest lease that it may have confirmed, also after a restart.
 
+use pinion_state::ReplicaId;
+use pinion_state::limits::{ELECTION_TICKS, ELECTION_TIMEOUT_MS_MAX, RANK_TICKS, RANKS, TICK_MS};
 use raft::StateRole;
 
 use super::{Node, Seen};
-use crate::ReplicaId;
-use crate::limits::{ELECTION_TICKS, ELECTION_TIMEOUT_MS_MAX, RANK_TICKS, RANKS, TICK_MS};
 
 /// Every drawn timeout is shorter.
 pub(super) const TIMEOUT_TICKS_END: usize =

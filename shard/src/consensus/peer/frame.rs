@@ -1,8 +1,11 @@
 //! The bytes of a frame, little endian. FORMAT.md gives the table.
 
 use bytes::Bytes;
+use pinion_lsm::Timestamp;
 use pinion_lsm::copy::ManifestFile;
-use pinion_wal::LogIndex;
+use pinion_state::limits::{FRAME_ENTRIES_MAX, PIECE_BYTES_MAX};
+use pinion_state::{Configuration, CoreId, NodeId, ReplicaId};
+use pinion_wal::{GroupId, LogIndex, Term};
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
@@ -11,8 +14,6 @@ use super::{
     Snapshot, Transfer, Vouch, is_answer,
 };
 use crate::consensus::storage::LogPoint;
-use crate::limits::{FRAME_ENTRIES_MAX, PIECE_BYTES_MAX};
-use crate::{Configuration, CoreId, GroupId, NodeId, ReplicaId, Term, Timestamp};
 
 /// The first four bytes, as a little-endian number: "PINP".
 const MAGIC: u32 = u32::from_le_bytes(*b"PINP");
@@ -432,8 +433,9 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use pinion_state::placement::Rule;
+
     use super::*;
-    use crate::membership::placement::Rule;
 
     fn said() -> Vec<Said> {
         let entry = |index, data: &'static [u8]| Entry {

@@ -1,14 +1,14 @@
 //! The heartbeats of all groups of a core for one other node, and its answers to theirs, as one frame.
 
-use pinion_wal::LogIndex;
+use pinion_state::ReplicaId;
+use pinion_wal::{GroupId, LogIndex, Term};
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Condition, Said};
-use crate::{GroupId, ReplicaId, Term};
 
 /// See the module page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Heartbeats {
+pub struct Heartbeats {
     pub from: ReplicaId,
     pub to: ReplicaId,
     /// The wall clock of the sender, in milliseconds since 1970.
@@ -19,7 +19,7 @@ pub(crate) struct Heartbeats {
 
 /// The heartbeat of a group, or the answer to one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Beat {
+pub struct Beat {
     pub group: GroupId,
     pub term: Term,
     pub commit: LogIndex,
@@ -30,7 +30,7 @@ pub(crate) struct Beat {
 
 /// Who sends a beat, and what it adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub enum Role {
     /// Every voter has the entries up to here.
     Leader(LogIndex),
     Follower(Condition),

@@ -1,13 +1,16 @@
 //! The frames of [reads on replicas](crate::group::replica_reads).
 
+use pinion_lsm::Timestamp;
+use pinion_state::{ReplicaId, SLOT_COUNT};
+use pinion_wal::{GroupId, LogIndex, Term};
+
 use super::FrameError;
 use crate::consensus::storage::LogPoint;
 use crate::limits::VOUCH_KEYS_MAX;
-use crate::{GroupId, LogIndex, ReplicaId, SLOT_COUNT, Term, Timestamp};
 
 /// A replica asks which state its reads may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Question {
+pub struct Question {
     pub group: GroupId,
     pub from: ReplicaId,
     pub number: u64,
@@ -19,7 +22,7 @@ pub(crate) struct Question {
 
 /// What a read at the leader would have seen at one moment after the question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Vouch {
+pub struct Vouch {
     pub group: GroupId,
     pub from: ReplicaId,
     /// The number of the question.

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::disk::{Disk, Driver};
+use pinion_io::disk::{Disk, Driver};
+use pinion_state::{Apply, CoreId, Digest, Lanes, layout};
+use pinion_wal::{GroupId, LogIndex};
 
 use super::replica::Replica;
 use super::{Directory, Options, RecoveryError, Workspace};
-use crate::apply::{Apply, Lanes};
 use crate::directory::replay::{Stuck, replay_all};
-use crate::{CoreId, Digest, GroupId, LogIndex, layout};
 
 /// Applies each group's entries after its tables, committed or not. Returns its last entry and its digest.
 ///
-/// This writes to the directory, so pass a copy or a [`Rehearsal`](pinion_wal::disk::rehearsal::Rehearsal).
+/// This writes to the directory, so pass a copy or a [`Rehearsal`](pinion_io::disk::rehearsal::Rehearsal).
 ///
 /// # Errors
 /// When the directory cannot be read, or an entry cannot be executed.

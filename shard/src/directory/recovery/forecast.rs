@@ -7,20 +7,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use pinion_io::collect::CollectTree as _;
+use pinion_io::disk::{Cause, Disk, DiskError};
 use pinion_lsm::{Boundary, OpenError, TreeId};
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::disk::{Cause, Disk, DiskError};
-use pinion_wal::{Entry, LogId, Recovered, Wal};
+use pinion_state::apply::Step;
+use pinion_state::catalog::{Catalog, Checkpoint, Delta, joined, without};
+use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, Control, Kind, Layout, Owned, RangeId, Slot, State, batches};
+use pinion_wal::{Entry, GroupId, LogId, LogIndex, Recovered, Wal};
 use raft::eraftpb::EntryType;
 
 use super::owners::Inventory;
 use super::replica::entries_after;
-use crate::apply::{State, Step};
-use crate::catalog::{Catalog, Checkpoint, Delta, joined, without};
 use crate::directory::rehome::log_ids;
-use crate::{
-    CATALOG_GROUP, CLOCK_GROUP, Control, GroupId, Kind, Layout, LogIndex, Owned, RangeId, Slot, batches,
-};
 
 /// The state of a group, and the steps of hand-overs that its log still has for it.
 pub(super) struct Course {

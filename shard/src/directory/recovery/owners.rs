@@ -14,12 +14,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use pinion_wal::collect::CollectTree as _;
-
-use crate::apply::State;
-use crate::catalog::{Catalog, Checkpoint, GroupRecord};
-use crate::transaction::Standing;
-use crate::{GroupId, Layout, SLOT_COUNT};
+use pinion_io::collect::CollectTree as _;
+use pinion_state::catalog::{Catalog, Checkpoint, GroupRecord};
+use pinion_state::transaction::Standing;
+use pinion_state::{Layout, SLOT_COUNT, State};
+use pinion_wal::GroupId;
 
 /// All that a node knows about ranges.
 pub(super) struct Inventory {
@@ -190,8 +189,9 @@ impl Inventory {
 
 #[cfg(test)]
 mod tests {
+    use pinion_state::RangeId;
+
     use super::*;
-    use crate::RangeId;
 
     /// The survivor has logged an `Adopt` that no quorum got, and then the source's return to service.
     #[test]

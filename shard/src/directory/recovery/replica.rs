@@ -1,13 +1,12 @@
 //! What a stopped node has of one group: its tables, and the log entries that continue them.
 
 use pinion_lsm::{Boundary, Engine, OpenError, ReadError, Tree, TreeId};
-use pinion_wal::{Entry, RecoveredGroup};
+use pinion_state::{Configuration, ReplicaId, State, batches};
+use pinion_wal::{Entry, GroupId, RecoveredGroup};
 use raft::eraftpb::EntryType;
 
 use super::{GroupPlan, Holding, Options, RecoveryError};
-use crate::apply::State;
 use crate::directory::vacant::is_vacated;
-use crate::{Configuration, GroupId, ReplicaId, batches};
 
 /// The usable parts of a replica.
 pub(super) struct Replica<'l> {
@@ -137,8 +136,9 @@ pub(super) fn entries_after<'l>(log: &'l RecoveredGroup, boundary: &Boundary) ->
 
 #[cfg(test)]
 mod tests {
+    use pinion_wal::{LogIndex, Term};
+
     use super::*;
-    use crate::{LogIndex, Term};
 
     #[test]
     fn a_log_continues_only_tables_whose_last_entry_it_contains() {

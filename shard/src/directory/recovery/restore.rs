@@ -10,19 +10,18 @@
 //! | timestamps and time begin above those of the backup (T3) | generations of collections must not repeat |
 //! | each group lists the databases of its rows | a split would leave rows behind |
 
-use pinion_lsm::{Boundary, Cell, Tree, TreeId};
-use pinion_wal::disk::{Disk, Driver};
-use pinion_wal::{LogId, Wal};
+use pinion_io::disk::{Disk, Driver};
+use pinion_lsm::{Boundary, Cell, Timestamp, Tree, TreeId};
+use pinion_state::layout::{self, Founding, Wanted};
+use pinion_state::members::{Level, Members};
+use pinion_state::snapshot::{Change, Cut, locate};
+use pinion_state::{CLOCK_GROUP, Configuration, CoreId, Layout, State};
+use pinion_wal::{GroupId, LogId, LogIndex, Term, Wal};
 
 use super::rewrite::{flushed, restart_log};
 use super::{Directory, Options, RecoveryError, Workspace};
-use crate::apply::State;
 use crate::directory::replay::fresh;
-use crate::layout::{self, Founding, Layout, Wanted};
-use crate::membership::members::{Level, Members};
 use crate::register::starts::mark_restored;
-use crate::snapshot::{Change, Cut, locate};
-use crate::{CLOCK_GROUP, Configuration, CoreId, GroupId, LogIndex, Term, Timestamp};
 
 const TERM: Term = Term(1);
 
@@ -72,7 +71,7 @@ impl<'a> Restore<'a> {
             let (tree, boundary) = directory.run(Some(tasks), opened)?;
             let state = State::decode(&boundary.state).map_err(|error| RecoveryError::State(id, error))?;
             tree.set_safe_point(Timestamp::MAX);
-            tree.set_guards(crate::apply::keyspace_guards().iter().map(|guard| &guard[..]));
+            tree.set_guards(pinion_state::apply::keyspace_guards().iter().map(|guard| &guard[..]));
             groups.push(Group { id, tree, state, stored: boundary.index });
         }
         let chunk = groups.iter().map(|group| group.stored).min().unwrap_or_default();

@@ -4,21 +4,22 @@ mod ranges;
 
 use std::collections::BTreeMap;
 
-use pinion_lsm::{Boundary, Engine, FlushState, OpenError, ReadError, Tree, TreeId};
-use pinion_wal::disk::{Disk, DiskError, Driver};
-use pinion_wal::task::Spawner;
-use pinion_wal::{Entry, HardState, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
+use pinion_io::disk::{Disk, DiskError, Driver};
+use pinion_io::task::Spawner;
+use pinion_lsm::{Boundary, Engine, FlushState, OpenError, ReadError, Timestamp, Tree, TreeId};
+use pinion_state::members::Members;
+use pinion_state::{
+    Apply, BatchError, CLOCK_GROUP, ClusterId, Configuration, CoreId, FIRST_DATA_GROUP, Halt, HaltCause,
+    Lanes, State, layout,
+};
+use pinion_wal::{
+    Entry, GroupId, HardState, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Term, Wal,
+};
 
 use super::replica::{Replica, open_tables};
 use super::{Directory, Options, Plan, RecoveryError, Workspace};
-use crate::apply::{Apply, Halt, HaltCause, Lanes, State};
 use crate::directory::replay::{Stuck, fresh, replay_all};
 use crate::directory::snapshots::remove_leftovers;
-use crate::membership::members::Members;
-use crate::{
-    BatchError, CLOCK_GROUP, ClusterId, Configuration, CoreId, FIRST_DATA_GROUP, GroupId, Term, Timestamp,
-    layout,
-};
 
 /// Durably records that a group loses an entry and all later ones.
 type RecordLoss<'a> = &'a mut dyn FnMut(GroupId, &Halt) -> Result<(), String>;

@@ -1,9 +1,8 @@
 //! The keys that a request or a lock claims.
 
+use pinion_state::operation::Program;
+use pinion_state::{Batch, Control, Kind, Read, ScanPosition, Slot, batches};
 use rustc_hash::FxHashSet;
-
-use crate::operation::Program;
-use crate::{Batch, Control, Kind, Read, ScanPosition, Slot, batches};
 
 /// A set of keys, each named by its position.
 #[derive(Clone, Debug, Default)]

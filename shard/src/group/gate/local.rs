@@ -2,13 +2,14 @@
 
 use std::rc::{Rc, Weak};
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
+use pinion_lsm::Timestamp;
+use pinion_state::transaction::{AppendedRows, LentRows, TransactionId};
+use pinion_state::{BatchBuf, Key, Replies, ReplyError, ScanPosition};
 
 use super::{Claim, KeySet, Stage};
 use crate::group::waiting::Place;
 use crate::group::{Group, Moment};
-use crate::transaction::{AppendedRows, LentRows, TransactionId};
-use crate::{BatchBuf, Key, Replies, ReplyError, ScanPosition, Timestamp, planted};
 
 impl Claim {
     /// Whether a later lock is granted beside this one. A lock on all keys is not: its owner may take a cut.

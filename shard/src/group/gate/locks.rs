@@ -1,18 +1,19 @@
 //! How the gate handles the messages and records of transactions.
 
-use pinion_wal::{LogIndex, Mono};
-
-use super::{Claim, Gate, KeySet, Stage};
-use crate::group::{After, Group, Moment, refuse};
-use crate::limits::{GATE_SHUT_MS, LOCK_LEASE_MS_MAX, LOCKS_MAX, OPEN_TRANSACTIONS_MAX};
-use crate::operation::transaction::{
+use pinion_io::{Mono, planted};
+use pinion_lsm::Timestamp;
+use pinion_state::limits::LOCK_LEASE_MS_MAX;
+use pinion_state::operation::transaction::{
     self, Commit, Decide, Decoded, Fetch, FetchRange, Grant, Lock, Outcome, Prepare, Release, Renew, Resolve,
     Verdict,
 };
-use crate::transaction::{LockStatus, Standing, TransactionId};
-use crate::{
-    Batch, BatchBuf, Kind, Prepared, Replies, Reply, ReplyError, ReplyTo, ScanPosition, Timestamp, planted,
-};
+use pinion_state::transaction::{LockStatus, Standing, TransactionId};
+use pinion_state::{Batch, BatchBuf, Kind, Prepared, Replies, Reply, ReplyError, ReplyTo, ScanPosition};
+use pinion_wal::LogIndex;
+
+use super::{Claim, Gate, KeySet, Stage};
+use crate::group::{After, Group, Moment, refuse};
+use crate::limits::{GATE_SHUT_MS, LOCKS_MAX, OPEN_TRANSACTIONS_MAX};
 
 /// A `Lock` that waits.
 #[derive(Clone, Copy)]
@@ -270,7 +271,7 @@ impl Group {
         let holder = earlier.iter_mut().find(|other| other.is_granted_to(claim.owner));
         let lost = (!request.is_first && holder.is_none()).then_some(ReplyError::TryAgain);
         let is_outdated = !self.machine.apply.state().tenure.serves(request.epoch);
-        let lost = lost.or(is_outdated.then_some(crate::Displaced::REFUSAL));
+        let lost = lost.or(is_outdated.then_some(pinion_state::Displaced::REFUSAL));
         // Without disk space or a clock, no timestamp will come.
         if let Some(error) =
             lost.or(moment.refuse.filter(|_| request.wants_timestamp && !moment.word.issues(moment.mono)))

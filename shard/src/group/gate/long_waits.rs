@@ -9,13 +9,13 @@
 //! | a request on all keys that has not [stepped aside](super::whole_groups) stays, and so do those of its core | a scan cannot wait as a job, and would starve |
 //! | a member refuses each batch only once | its origin cannot take back a batch in doubt, which would starve |
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
+use pinion_state::members::Level;
+use pinion_state::part::Part;
+use pinion_state::{Batch, CoreId, Displaced, Read, Replies, Reply, ReplyError, ReplyTo};
 
 use super::{Claim, KeySet, LEADER, Stage};
 use crate::group::Group;
-use crate::members::Level;
-use crate::part::Part;
-use crate::{Batch, CoreId, Displaced, Read, Replies, Reply, ReplyError, ReplyTo, planted};
 
 /// A lock is old after this many milliseconds. Most transactions end sooner, also between regions.
 pub(super) const OLD_LOCK_MS: u64 = 200;

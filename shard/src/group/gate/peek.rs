@@ -1,10 +1,12 @@
 //! Lets reads without locks pass the gate. They never wait for a lock, but learn which keys have one.
 
+use pinion_io::planted;
+use pinion_state::operation::transaction::Peek;
+use pinion_state::operation::{Encode, Sequence};
+use pinion_state::{Key, Prepared, Read, Replies, Reply, ReplyError, ReplyTo};
+
 use super::{Claim, KeySet, Stage};
 use crate::group::{After, Group, Moment};
-use crate::operation::transaction::Peek;
-use crate::operation::{Encode, Sequence};
-use crate::{Key, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, planted};
 
 impl Claim {
     /// Whether a read must not use the applied rows of its keys. A transaction that has logged nothing here

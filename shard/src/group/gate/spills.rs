@@ -3,16 +3,17 @@
 //! Such a transaction *spills* element rows that no metadata row names before its commit. They look like
 //! garbage. Older rows of the same key are real garbage, so the gate records where the spilled rows begin.
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
+use pinion_lsm::Timestamp;
+use pinion_state::transaction::TransactionId;
+use pinion_state::{Key, ReplyError};
 
 use super::{Claim, KeySet};
 use crate::group::Group;
-use crate::transaction::TransactionId;
-use crate::{Key, ReplyError, Timestamp, planted};
 
 /// The keys that transactions in steps have locked, each set with its [`Claim::spills_after`].
 #[derive(Default)]
-pub(crate) struct StepLocks(Vec<(KeySet, Timestamp)>);
+pub struct StepLocks(Vec<(KeySet, Timestamp)>);
 
 impl StepLocks {
     /// The timestamp above which the rows of a key may be spilled ones. `None` if the key is not locked.

@@ -3,15 +3,15 @@
 //! A step changes the epoch, so the leader first locks the whole group for it. Every request is then
 //! judged either before the step is proposed or after it is applied.
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
+use pinion_state::apply::Step;
+use pinion_state::encoding::to_json;
+use pinion_state::transaction::TransactionId;
+use pinion_state::{Control, Displaced, Prepared, Replies, ReplyTo, State};
 
 use super::{BatchNumber, Claim, KeySet, Stage};
-use crate::apply::{State, Step};
-use crate::catalog::to_json;
 use crate::group::{Group, Moment};
 use crate::limits::STEP_LOCK_MS;
-use crate::transaction::TransactionId;
-use crate::{Control, Displaced, Prepared, Replies, ReplyTo, planted};
 
 /// The owner of that lock. No transaction has this id.
 pub(super) const OWNER: TransactionId = [u8::MAX; 24];

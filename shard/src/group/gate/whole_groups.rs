@@ -11,15 +11,15 @@
 //! The last round prevents starvation by long jobs that overlap. Holding back later long jobs instead
 //! is impossible, because the length of a script shows only while it runs.
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::members::Level;
+use pinion_state::operation::transaction::AwaitLocks;
+use pinion_state::transaction::{ROUNDS_ASIDE_MAX, TransactionId};
+use pinion_state::{CoreId, Replies, Reply, ReplyTo};
 
 use super::long_waits::OLD_LOCK_MS;
 use super::{Claim, KeySet, Stage};
 use crate::group::{Group, Moment};
-use crate::members::Level;
-use crate::operation::transaction::AwaitLocks;
-use crate::transaction::{ROUNDS_ASIDE_MAX, TransactionId};
-use crate::{CoreId, Replies, Reply, ReplyTo};
 
 /// A request that waits aside. Its claim has no keys meanwhile.
 pub(super) struct Aside {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use pinion_wal::{Mono, Term};
-
-use crate::catalog::accounts::ACCOUNT_LEASE_MS;
-use crate::{NodeId, planted};
+use pinion_io::{Mono, planted};
+use pinion_state::NodeId;
+use pinion_state::catalog::accounts::ACCOUNT_LEASE_MS;
+use pinion_wal::Term;
 
 /// No node has this id.
 const FORMER_MEMBER: NodeId = NodeId(0);

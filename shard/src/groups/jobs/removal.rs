@@ -1,15 +1,15 @@
 //! Removes the checkpoint of a hand-over once the target's tables hold the decision. Until then a replay needs it.
 
+use pinion_io::task::{Class, Join};
+use pinion_io::{Mono, planted};
 use pinion_lsm::remove_all;
-use pinion_wal::Mono;
-use pinion_wal::task::{Class, Join};
+use pinion_state::State;
+use pinion_state::catalog::Checkpoint;
+use pinion_wal::GroupId;
 
 use super::staging::{PAUSE_MS, REPEAT_MS};
-use crate::apply::State;
-use crate::catalog::Checkpoint;
 use crate::group::Group;
 use crate::groups::env::Env;
-use crate::{GroupId, planted};
 
 /// The removals of one core.
 #[derive(Default)]

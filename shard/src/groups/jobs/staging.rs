@@ -6,18 +6,19 @@
 //! | a checkpoint counts only if its boundary has the fence | all replicas must adopt the same rows (S5) |
 //! | a replica of the target that has none asks its leader for a snapshot | it must not serve without the rows |
 
+use pinion_io::disk::Disk;
+use pinion_io::task::{Class, Join};
+use pinion_io::{Mono, planted};
 use pinion_lsm::{CheckpointError, Ingestion, Tree, remove_all};
-use pinion_wal::disk::Disk;
-use pinion_wal::task::{Class, Join};
-use pinion_wal::{LogIndex, Mono};
+use pinion_state::apply::{Awaited, ingest};
+use pinion_state::catalog::Checkpoint;
+use pinion_state::{ReplicaId, State};
+use pinion_wal::LogIndex;
 
-use crate::apply::{Awaited, State, ingest};
-use crate::catalog::Checkpoint;
 use crate::consensus::peer::Said;
 use crate::group::Group;
 use crate::groups::env::{Env, POLL_MS};
 use crate::limits::CHECKPOINT_WAIT_MS;
-use crate::{ReplicaId, planted};
 
 /// The pause before a step is repeated that has failed, or that may wait for long, in milliseconds.
 pub(super) const PAUSE_MS: u64 = 100;

@@ -5,10 +5,11 @@
 //! memtable and compacts its whole tree. So the bytes rewritten are at most about 16 times the bytes deleted.
 //! While the disk is short of space, that factor is 256.
 
+use pinion_io::Mono;
 use pinion_lsm::KeyRange;
-use pinion_wal::Mono;
+use pinion_state::Apply;
+use pinion_state::apply::Garbage;
 
-use crate::apply::{Apply, Garbage};
 use crate::group::Group;
 use crate::groups::env::Env;
 use crate::limits::{GARBAGE_PART_BUSY, GARBAGE_PART_IDLE, GARBAGE_PART_SHORT};

@@ -18,24 +18,24 @@
 //! A sweep begins only if the group may have element rows and was written to since the last one, if the
 //! last one skipped something, or if a field that the last one saw has expired since.
 
-use pinion_lsm::{Get, KeyRange, OwnedCell, ReadError, Tree, View};
-use pinion_wal::Mono;
-use pinion_wal::task::{Class, Join, Spawner};
+use pinion_io::Mono;
+use pinion_io::task::{Class, Join, Spawner};
+use pinion_lsm::{Get, KeyRange, OwnedCell, ReadError, Timestamp, Tree, View};
+use pinion_state::apply::{DatabaseMap, FlushMarks};
+use pinion_state::encoding::key::{element_prefix, prefix_end};
+use pinion_state::limits::{EXPIRED_FIELDS_PER_PASS, PAGE_BYTES_MAX, REAP_PAUSE_MS};
+use pinion_state::members::Level;
+use pinion_state::operation::hash::{Deadlines, HReap};
+use pinion_state::operation::reclaim::Reclaim;
+use pinion_state::operation::stream::{GARBAGE_ROW, XSweep};
+use pinion_state::operation::{Encode, Sequence};
+use pinion_state::{
+    BatchBuilder, Key, KeyType, Keyspace, Kind, Origin, REDIS_KEYSPACE, RowKind, decode_element,
+};
 
-use crate::apply::{DatabaseMap, FlushMarks};
-use crate::encoding::key::{REDIS_KEYSPACE, RowKind, decode_element, element_prefix, prefix_end};
 use crate::group::{Group, StepLocks};
 use crate::groups::env::Env;
-use crate::limits::{
-    COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS, EXPIRED_FIELDS_PER_PASS, PAGE_BYTES_MAX,
-    REAP_PAUSE_MS,
-};
-use crate::membership::members::Level;
-use crate::operation::hash::{Deadlines, HReap};
-use crate::operation::reclaim::Reclaim;
-use crate::operation::stream::{GARBAGE_ROW, XSweep};
-use crate::operation::{Encode, Sequence};
-use crate::{BatchBuilder, Key, KeyType, Keyspace, Kind, Origin, Timestamp};
+use crate::limits::{COLLECT_GENERATIONS, COLLECT_REST_FACTOR, COLLECT_ROWS};
 
 /// How often the collector looks whether its pass or its proposal has finished, in milliseconds.
 const POLL_MS: u64 = 1;
@@ -209,7 +209,7 @@ impl Sweeper {
     /// Under load, a whole pass takes many seconds. It must not keep flushed memtables for that long (O1).
     fn is_done(&self, bytes: usize) -> bool {
         bytes >= PAGE_BYTES_MAX
-            || self.view.pins_flushed_rows() && !crate::planted::is("collector-pins-memtables")
+            || self.view.pins_flushed_rows() && !pinion_io::planted::is("collector-pins-memtables")
     }
 
     async fn pass(self, mut from: Vec<u8>) -> Result<Pass, ReadError> {
@@ -333,11 +333,11 @@ impl Sweeper {
 
 #[cfg(test)]
 mod tests {
+    use pinion_io::disk::{Disk, block_on, run_until};
+    use pinion_io::task::Tasks;
     use pinion_lsm::{Boundary, Cache, Cell, Engine, TreeId};
+    use pinion_testkit::disk::{Faults, SimDisk};
     use pinion_wal::LogIndex;
-    use pinion_wal::disk::sim::{Faults, SimDisk};
-    use pinion_wal::disk::{Disk, block_on, run_until};
-    use pinion_wal::task::Tasks;
 
     use super::*;
     use crate::group::tests::Still;

@@ -1,19 +1,21 @@
-//! Deletes expired keys, and runs the survey that the [census](crate::census) needs for it.
+//! Deletes expired keys, and runs the survey that the [census](pinion_state::census) needs for it.
 //!
 //! The leader reads the segments that are due, a page at a time, and logs a `Reap` of the expired
 //! keys. Each replica judges them again by the time of the entry. A follower reads nothing, unless
 //! it is asked for its key counts before its survey is complete.
 
-use pinion_wal::Mono;
-use pinion_wal::task::{Class, Join};
+use pinion_io::Mono;
+use pinion_io::task::{Class, Join};
+use pinion_lsm::Timestamp;
+use pinion_state::census::Expired;
+use pinion_state::limits::{REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX};
+use pinion_state::operation::keyspace::Reap;
+use pinion_state::operation::{Encode, Sequence};
+use pinion_state::{BatchBuilder, Control, Key, Keyspace, Kind, List, Origin, ReadFailure};
 
-use crate::census::Expired;
 use crate::group::Group;
 use crate::groups::env::Env;
-use crate::limits::{REAP_PAUSE_MS, REAP_ROWS, REAP_WAIT_MS_MAX, SURVEY_ROWS};
-use crate::operation::keyspace::Reap;
-use crate::operation::{Encode, Sequence};
-use crate::{BatchBuilder, Control, Key, Keyspace, Kind, List, Origin, ReadFailure, Timestamp};
+use crate::limits::SURVEY_ROWS;
 
 /// How often the sweep looks whether its page or its proposal has finished, in milliseconds.
 const POLL_MS: u64 = 2;

@@ -7,15 +7,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use pinion_io::Mono;
+use pinion_io::crypto::KeyError;
+use pinion_io::disk::{Access, AlignedBuf, Disk, DiskError, FileId};
+use pinion_io::task::Signal;
 use pinion_lsm::copy::{CopiedFile, contents, directories, hold_keys};
 use pinion_lsm::{CheckpointError, Ingestion, KeyRange, OpenError, Tree, remove_all};
-use pinion_wal::Mono;
-use pinion_wal::crypto::KeyError;
-use pinion_wal::disk::{Access, AlignedBuf, Disk, DiskError, FileId};
-use pinion_wal::task::Signal;
+use pinion_state::limits::{PIECE_AGAIN_MS, PIECE_PATIENCE_MS, PIECES_AHEAD};
 
 use crate::consensus::peer::{Piece, Snapshot};
-use crate::limits::{PIECE_AGAIN_MS, PIECE_PATIENCE_MS, PIECES_AHEAD};
 
 /// Why a snapshot was not copied. Nothing is left of it, and the next offer is as good as the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,13 @@
 //! What a leader has for replicas that lack entries which are gone, or whose rows are damaged: one checkpoint of the group at a time, for all of them.
 
+use pinion_io::Mono;
+use pinion_io::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskError};
+use pinion_io::task::{Class, Join};
 use pinion_lsm::copy::{CopiedFile, contents};
 use pinion_lsm::{CheckpointError, Tree, remove_all};
-use pinion_wal::disk::{AlignedBuf, BLOCK_BYTES, Disk, DiskError};
-use pinion_wal::task::{Class, Join};
-use pinion_wal::{LogIndex, Mono};
+use pinion_state::ReplicaId;
+use pinion_state::limits::{PIECES_READ_MAX, SNAPSHOT_KEPT_MS, SNAPSHOT_PAUSE_MS};
+use pinion_wal::{GroupId, LogIndex};
 
 use super::{Snapshots, tell};
 use crate::consensus::peer::{Part, Piece, Said, Snapshot, Transfer};
@@ -12,8 +15,6 @@ use crate::consensus::storage::LogPoint;
 use crate::directory::snapshots::{GIVEN, dir_of};
 use crate::group::{Group, Rows};
 use crate::groups::env::Env;
-use crate::limits::{PIECES_READ_MAX, SNAPSHOT_KEPT_MS, SNAPSHOT_PAUSE_MS};
-use crate::{GroupId, ReplicaId};
 
 /// The checkpoint of a group for others.
 #[derive(Default)]
@@ -207,7 +208,7 @@ fn lies_in(file: &CopiedFile, piece: Piece) -> bool {
 }
 
 async fn read(disk: &Disk, path: &str, piece: Piece) -> Result<AlignedBuf, DiskError> {
-    let (file, _) = disk.open(path, pinion_wal::disk::Access::Read).await?;
+    let (file, _) = disk.open(path, pinion_io::disk::Access::Read).await?;
     let len = piece.bytes as usize;
     let buf = disk.read(file, piece.offset, AlignedBuf::zeroed(len), len).await;
     disk.close(file).await?;

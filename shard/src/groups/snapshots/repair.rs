@@ -12,14 +12,15 @@
 //!
 //! None of this is stored. After a crash, the replica finds either the damage or the new rows.
 
-use pinion_wal::{LogIndex, Mono};
+use pinion_io::Mono;
+use pinion_state::ReplicaId;
+use pinion_state::limits::{REPAIR_HEARD_MS, REPAIR_LED_MS, UNAPPLIED_BYTES_MAX};
+use pinion_wal::LogIndex;
 
 use super::{Snapshots, tell};
-use crate::ReplicaId;
 use crate::consensus::peer::{Part, Snapshot};
 use crate::group::{Event, Group};
 use crate::groups::env::Env;
-use crate::limits::{REPAIR_HEARD_MS, REPAIR_LED_MS, UNAPPLIED_BYTES_MAX};
 
 /// The requests for repair that a leader has received.
 #[derive(Default)]
@@ -62,7 +63,7 @@ impl Snapshots {
             !env.peers.unreachable.contains(&voter.node()) && wants.iter().all(|want| want.by != voter)
         };
         group.machine.has_fallback = group.configuration.others(group.node.replica()).any(is_healthy)
-            && !crate::planted::is("unreadable-row-not-retried");
+            && !pinion_io::planted::is("unreadable-row-not-retried");
         if group.state.is_stopped() {
             if group.overheard.take_if(|(_, heard)| is_old(*heard)).is_some() {
                 env.mark(group);

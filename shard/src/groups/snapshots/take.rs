@@ -2,26 +2,25 @@
 
 use std::rc::Rc;
 
+use pinion_io::disk::BLOCK_BYTES;
+use pinion_io::task::{Class, Join};
+use pinion_io::{Mono, planted};
 use pinion_lsm::{Boundary, FlushState, Ingestion, KeyRange};
-use pinion_wal::Mono;
-use pinion_wal::disk::BLOCK_BYTES;
-use pinion_wal::task::{Class, Join};
+use pinion_state::limits::{
+    PIECES_PER_SECOND_MIN, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_PAUSE_MS, SNAPSHOTS_TAKEN_MAX,
+};
+use pinion_state::{CATALOG_GROUP, Lanes, ReplicaId, ReplyError, State};
 use raft::eraftpb::Message;
 
 use super::copy::{Abandoned, Desk, take};
 use super::repair::Repair;
 use super::{Snapshots, tell};
-use crate::apply::{Lanes, State};
 use crate::consensus::peer::{Notice, Part, Piece, Snapshot};
 use crate::consensus::storage::LogPoint;
 use crate::directory::snapshots::{TAKEN, dir_of};
 use crate::directory::vacant::hollow_boundary;
 use crate::group::{Event, Group};
 use crate::groups::env::{Env, Flight};
-use crate::limits::{
-    PIECES_PER_SECOND_MIN, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_PAUSE_MS, SNAPSHOTS_TAKEN_MAX,
-};
-use crate::{CATALOG_GROUP, ReplicaId, ReplyError, planted};
 
 /// A copy that begins this soon after another one repeats it.
 const REPEATED_WITHIN_MS: u64 = 10_000;

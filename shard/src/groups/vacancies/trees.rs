@@ -9,8 +9,11 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::task::{Class, Join};
-use pinion_wal::{HardState, Mono, Position, RecoveredGroup};
+use pinion_io::task::{Class, Join};
+use pinion_io::{Mono, planted};
+use pinion_state::Replies;
+use pinion_state::members::Level;
+use pinion_wal::{GroupId, HardState, LogIndex, Position, RecoveredGroup, Term};
 use raft::eraftpb::MessageType;
 
 use super::Vacancies;
@@ -21,8 +24,6 @@ use crate::directory::vacant::{VACATED, delete_tree};
 use crate::groups::env::POLL_MS;
 use crate::groups::quiescence::Sleep;
 use crate::groups::{Groups, Member};
-use crate::members::Level;
-use crate::{GroupId, LogIndex, Replies, Term, planted};
 
 /// An empty replica stays open for this long. That outlasts a lease, and the pause between two campaigns.
 const UNUSED_MS: u64 = 3_000;
@@ -31,7 +32,7 @@ const PAUSE_MS: u64 = 1_000;
 /// A core opens or deletes at most this many trees at a time.
 const TASKS_MAX: usize = 32;
 
-const _: () = assert!(UNUSED_MS > 2 * crate::limits::LEASE_MS);
+const _: () = assert!(UNUSED_MS > 2 * pinion_state::limits::LEASE_MS);
 
 /// What the log keeps of a vacant group.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,11 +1,13 @@
 //! The scheduler with a real catalog and hand-written reports.
 
-use crate::catalog::{Catalog, Phase, Refusal, Request};
-use crate::layout::{Founding, Wanted};
-use crate::members::{Level, Members};
+use pinion_state::catalog::settings::Kind;
+use pinion_state::catalog::{Catalog, Phase, Refusal, Request};
+use pinion_state::layout::{Founding, Wanted};
+use pinion_state::members::{Level, Members};
+use pinion_state::{ClusterId, Layout, NodeId, ReplicaId};
+
 use crate::scheduler::report::{Leading, Report};
-use crate::scheduler::{Context, Kind, Scheduler};
-use crate::{ClusterId, Layout, NodeId, ReplicaId};
+use crate::scheduler::{Context, Scheduler};
 
 const INTERVAL_MS: u64 = 10_000;
 

@@ -1,9 +1,11 @@
 //! A model of a cluster that carries out the planner's decisions, and checks each of them.
 
+use pinion_state::catalog::settings::{KINDS, Kind};
+
+use crate::scheduler::Health;
 use crate::scheduler::planner::plan;
-use crate::scheduler::settings::{KINDS, Settings};
+use crate::scheduler::settings::Settings;
 use crate::scheduler::view::{Action, Cluster, Decision, Node, Plan, Range, Voter};
-use crate::scheduler::{Health, Kind};
 
 pub const MIB: u64 = 1 << 20;
 pub const CORES: u16 = 2;

@@ -3,16 +3,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use pinion_lsm::Timestamp;
+use pinion_wal::{LogIndex, Term};
 
 use super::{Committed, State};
 use crate::apply::halt::HaltCause;
 use crate::command::execute::Env;
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Operation, Program};
-use crate::{
-    Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, LogIndex, ReplyTo, Term,
-    Timestamp,
-};
+use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo};
 
 /// An entry that is being decoded.
 pub(super) struct Reading {

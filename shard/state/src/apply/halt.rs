@@ -1,9 +1,10 @@
 //! Why a replica stops executing its log. It never skips an entry, so each of these ends it.
 
-use pinion_lsm::ReadError;
+use pinion_lsm::{ReadError, Timestamp};
+use pinion_wal::LogIndex;
 
 use crate::encoding::row::RowError;
-use crate::{BatchError, LogIndex, ReadFailure, Timestamp};
+use crate::{BatchError, ReadFailure};
 
 /// What cannot be executed, and where.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -11,6 +11,7 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
 
+use pinion_io::planted;
 use pinion_lsm::{Boundary, CheckpointError, Ingestion, KeyRange, Tree, TreeId};
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ use crate::catalog::{Checkpoint, joined, without};
 use crate::census::Census;
 use crate::replicated::Fence;
 use crate::transaction::Standing;
-use crate::{Batch, BoxFuture, Control, Header, Kind, RangeId, planted};
+use crate::{Batch, BoxFuture, Control, Header, Kind, RangeId};
 
 /// What a hand-over logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

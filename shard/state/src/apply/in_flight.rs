@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use pinion_lsm::Timestamp;
 use pinion_wal::LogIndex;
 
 use crate::batch::batches;
-use crate::{Milestone, Replies, Reply, ReplyError, Timestamp};
+use crate::{Milestone, Replies, Reply, ReplyError};
 
 /// Entries that were submitted and are not applied, oldest first.
 #[derive(Default)]

@@ -13,9 +13,10 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use pinion_io::planted;
+use pinion_io::task::{Class, Join};
 use pinion_lsm::ReadError;
-use pinion_wal::planted;
-use pinion_wal::task::{Class, Join};
+use pinion_wal::{LogIndex, Term};
 use rustc_hash::FxHashMap;
 
 use super::decode::{Item, Work};
@@ -29,7 +30,7 @@ use crate::encoding::part::reply_of;
 use crate::limits::{
     APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX, APPLY_TRACKED_KEYS_MAX,
 };
-use crate::{BatchError, Kind, LogIndex, ReadFailure, Replies, Reply, Term};
+use crate::{BatchError, Kind, ReadFailure, Replies, Reply};
 
 /// What the pipeline has done since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,13 +1,14 @@
 //! The leader's side of [reads without locks](crate::transaction::peek).
 
-use pinion_lsm::{Cell, Get};
+use pinion_io::planted;
+use pinion_lsm::{Cell, Get, Timestamp};
 
 use super::{Apply, Prefetch, live};
 use crate::limits::PREFETCH_COMMANDS;
 use crate::operation::Argument;
 use crate::operation::transaction::Peek;
 use crate::transaction::peek::Seen;
-use crate::{Key, KeyType, Keyspace, Timestamp, planted};
+use crate::{Key, KeyType, Keyspace};
 
 /// Further values need a session, which accounts for their memory.
 const REPLY_BYTES_MAX: usize = 256 << 10;

@@ -4,12 +4,12 @@
 //! of that row contains the generation, so its prefetch begins when the metadata row has arrived.
 //! A prefetch never reads the disk, and a wrong guess affects no result.
 
-use pinion_lsm::{Get, Hint, Tree};
+use pinion_lsm::{Get, Hint, Timestamp, Tree};
 
 use super::Place;
 use crate::command::operation::{Operation, entry_name_of};
 use crate::encoding::row::Row;
-use crate::{Key, Keyspace, Timestamp};
+use crate::{Key, Keyspace};
 
 /// The progress of one command's prefetch.
 pub(crate) struct Prefetch<'a> {

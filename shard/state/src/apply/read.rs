@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use pinion_lsm::{Cell, Get, OwnedCell, Probe, Snapshot};
+use pinion_lsm::{Cell, Get, OwnedCell, Probe, Snapshot, Timestamp};
 
 use super::store::Place;
 use super::streamed::StreamedReplies;
@@ -24,8 +24,7 @@ use crate::encoding::part::{array_items, reply_of};
 use crate::encoding::row::RowError;
 use crate::limits::READ_TASK_BYTES_MAX;
 use crate::{
-    Key, Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, RowKey, Timestamp,
-    TypeFilter,
+    Key, Keyspace, OwnedReply, Read, ReadFailure, Replies, Reply, ReplyError, ReplyTo, RowKey, TypeFilter,
 };
 
 /// A read whose key is encoded and whose memory is asked for. Prepare all reads of a turn, touch all until

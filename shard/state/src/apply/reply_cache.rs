@@ -8,7 +8,8 @@ mod stored;
 
 use std::collections::BTreeMap;
 
-use pinion_lsm::Cursor;
+use pinion_io::planted;
+use pinion_lsm::{Cursor, Timestamp};
 
 use self::stored::StoredReplies;
 use super::decode::Item;
@@ -18,7 +19,7 @@ use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX};
 use crate::membership::members::Level;
 use crate::operation::Argument;
 use crate::replicated::sessions::{Sessions, Verdict};
-use crate::{Identity, Malformed, Replies, Reply, ReplyError, Role, Timestamp, planted};
+use crate::{Identity, Malformed, Replies, Reply, ReplyError, Role};
 
 /// The estimated memory of an entry without its replies.
 const ENTRY_BYTES: usize = 160;

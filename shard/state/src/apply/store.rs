@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use pinion_lsm::{Cell, Get, KeyRange, Tree};
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::planted;
-use pinion_wal::task::Spawner;
+use pinion_io::collect::CollectTree as _;
+use pinion_io::planted;
+use pinion_io::task::Spawner;
+use pinion_lsm::{Cell, Get, KeyRange, Timestamp, Tree};
+use pinion_wal::LogIndex;
 
 use super::decode::Work;
 use super::halt::HaltCause;
@@ -28,7 +29,7 @@ use crate::limits::{
     APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, WITHHELD_TOMBSTONES_MAX,
 };
 use crate::replicated::{FlushMarks, Owned};
-use crate::{Command, Control, Key, LogIndex, RangeId, Reply, ReplyError, RowKey, RowKind, Slot, Timestamp};
+use crate::{Command, Control, Key, RangeId, Reply, ReplyError, RowKey, RowKind, Slot};
 
 /// Inserting a row takes about as long as copying this many bytes.
 const ROW_COST_BYTES: usize = 512;

@@ -13,14 +13,14 @@ mod scans;
 mod sorted_sets;
 mod streams;
 
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Faults, Rule, SimDisk};
+use pinion_io::disk::OpKind;
+use pinion_lsm::Timestamp;
+use pinion_testkit::disk::{Fault, Faults, Rule, SimDisk};
+use pinion_wal::LogIndex;
 
 use crate::apply::tests::replica::{Replica, control_entry, entry};
 use crate::reply::OwnedReply;
-use crate::{
-    Command, Control, Expire, Halt, HaltCause, Key, LogIndex, Read, Reply, ReplyError, SetWhen, Timestamp,
-};
+use crate::{Command, Control, Expire, Halt, HaltCause, Key, Read, Reply, ReplyError, SetWhen};
 
 const OK: OwnedReply = OwnedReply::Plain(Reply::Ok);
 const NIL: OwnedReply = OwnedReply::Plain(Reply::Nil);
@@ -487,7 +487,7 @@ fn a_read_that_waits_sees_one_timestamp() {
     ];
     for read in reads {
         for overwritten in [true, false] {
-            let (disk, sim) = (pinion_wal::disk::Disk::new(), SimDisk::new(7, Faults::default()));
+            let (disk, sim) = (pinion_io::disk::Disk::new(), SimDisk::new(7, Faults::default()));
             let options = pinion_lsm::Options { level0_tables_compact: 2, ..pinion_lsm::Options::default() };
             let mut replica = Replica::on(disk, sim, 1, options, 0);
             replica.control(1, 0, &[Control::Own { range: 1, version: 1, first_slot: 0, last_slot: 16383 }]);

@@ -2,11 +2,12 @@
 
 use std::ops::RangeInclusive;
 
+use pinion_io::planted;
 use pinion_lsm::{Cell, Get};
 
 use super::{Apply, Prefetch, live};
 use crate::limits::PREFETCH_COMMANDS;
-use crate::{Key, Keyspace, Row, planted};
+use crate::{Key, Keyspace, Row};
 
 impl Apply {
     /// Passes the published row of each key to `each`. Returns `None` as soon as `each` does, or if a row

@@ -1,5 +1,7 @@
+use pinion_lsm::Timestamp;
+
 use super::*;
-use crate::{Expire, ExpireWhen, Key, List, RangeId, SetWhen, Timestamp};
+use crate::{Expire, ExpireWhen, Key, List, RangeId, SetWhen};
 
 fn origin() -> Origin {
     Origin { node: NodeId(0x0102_0304_0506_0708), core: CoreId(0x1112), slot: 0x2122_2324 }

@@ -12,10 +12,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
+use pinion_io::planted;
 use serde::{Deserialize, Serialize};
 
 use crate::membership::members::Level;
-use crate::planted;
 
 /// The names and values together. The state is stored whole in each manifest edit of group 0.
 pub const ACCOUNT_BYTES_MAX: usize = 2 << 20;

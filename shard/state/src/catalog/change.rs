@@ -364,10 +364,12 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
+    use pinion_wal::GroupId;
+
     use super::*;
     use crate::catalog::Delta;
     use crate::layout::{Founding, Wanted};
-    use crate::{ClusterId, GroupId, Layout, ReplicaId};
+    use crate::{ClusterId, Layout, ReplicaId};
 
     fn founded() -> (Catalog, Members) {
         let founding = Founding::alone(ClusterId(1), NodeId(1));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::collect::CollectTree as _;
+use pinion_io::collect::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::accounts::Edit;

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
+use pinion_lsm::Timestamp;
+
 use super::{KeyCount, NEVER, Point};
-use crate::Timestamp;
 
 /// The memory of one segment in both B-trees, whose nodes are about two thirds full.
 pub(super) const SEGMENT_BYTES: usize = size_of::<(Point, Segment, u64, Point)>() * 3 / 2;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use pinion_lsm::{Cursor, KeyRange, ReadError, View};
-use pinion_wal::task::Spawner;
+use pinion_io::task::Spawner;
+use pinion_lsm::{Cursor, KeyRange, ReadError, Timestamp, View};
 
 use super::{Census, KeyCount, Known, NEVER, Point};
 use crate::replicated::FlushMarks;
-use crate::{BoxFuture, ReadFailure, Row, SLOT_COUNT, Slot, State, Timestamp, decode_row};
+use crate::{BoxFuture, ReadFailure, Row, SLOT_COUNT, Slot, State, decode_row};
 
 /// Work is measured in rows. This many bytes count like one more row.
 const ROW_WORK_BYTES: usize = 1 << 10;

@@ -3,10 +3,8 @@
 //! Each version adds the XXH3-128 of {key, timestamp, cell}, without carry beyond 128 bits. The order of additions does not
 //! matter, so lanes and schedules do not; what compaction later drops stays counted, so its progress does not either.
 
+use pinion_lsm::{Cell, Timestamp};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
-
-use crate::Timestamp;
-use pinion_lsm::Cell;
 
 /// Seeds the hash of a tombstone, so that it differs from that of an empty cell.
 const TOMBSTONE: u64 = 0x9e37_79b9_7f4a_7c15;

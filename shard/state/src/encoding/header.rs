@@ -2,12 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use pinion_wal::checksum::crc32c;
+use pinion_io::checksum::crc32c;
+use pinion_lsm::Timestamp;
 
 use crate::encoding::key::Keyspace;
 use crate::limits::EXEC_LEVEL;
 use crate::membership::members::Level;
-use crate::{CoreId, NodeId, RangeId, ReplyTo, Timestamp};
+use crate::{CoreId, NodeId, RangeId, ReplyTo};
 
 /// The first four bytes of a batch, as a little-endian number: "PINB".
 pub const MAGIC: u32 = u32::from_le_bytes(*b"PINB");

@@ -19,10 +19,11 @@
 
 use std::ops::Deref;
 
+use pinion_lsm::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::Slot;
 use crate::limits::KEY_BYTES_MAX;
-use crate::{Slot, Timestamp};
 
 /// The keyspace of the Redis keys of database 0: kind 1, id 0.
 pub const REDIS_KEYSPACE: Keyspace = Keyspace { kind: 1, id: 0 };

@@ -1,7 +1,8 @@
 //! The public forms of [`KeyType`] and [`row::Row`]. Their shape is released, so they describe only the six core types.
 
+use pinion_lsm::Timestamp;
+
 use super::row::{self, KeyType, RowError};
-use crate::Timestamp;
 
 /// What a key holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

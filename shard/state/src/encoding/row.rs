@@ -12,7 +12,8 @@
 //! The value of a collection with a generation begins with two `u64`: the number of its elements and
 //! their bytes. In a hash, a third `u64` may follow: the time at which its last field expires.
 
-use crate::{Timestamp, planted};
+use pinion_io::planted;
+use pinion_lsm::Timestamp;
 
 const VERSION: u8 = 1;
 const FLAG_EXPIRY: u8 = 1;

@@ -1,11 +1,12 @@
 //! Reading and replacing the file `NODE`: written beside it, synced, renamed over it, and the directory synced.
 
-use pinion_wal::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
+use pinion_io::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
+use pinion_io::planted;
 
 use super::format::{BYTES_MAX, FormatError, decode_marked, encode_marked};
 use super::{Layout, Wanted};
+use crate::BoxFuture;
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX};
-use crate::{BoxFuture, planted};
 
 /// The name of the file in the data directory.
 pub const FILE: &str = "NODE";

@@ -22,10 +22,11 @@
 //!
 //! The file is padded with zeros to whole blocks.
 
-use pinion_wal::disk::BLOCK_BYTES;
+use pinion_io::disk::BLOCK_BYTES;
+use pinion_wal::GroupId;
 
 use super::{FEATURE_LEVEL, FEATURE_LEVEL_JOINED, GroupSpec, Homes, Layout};
-use crate::ids::{ClusterId, CoreId, GroupId, NodeId, ReplicaId};
+use crate::ids::{ClusterId, CoreId, NodeId, ReplicaId};
 use crate::limits::{CORES_MAX, DATA_GROUPS_MAX, MEMBERS_MAX, VOTER_SETS_MAX};
 use crate::membership::placement::VoterSet;
 

@@ -6,6 +6,7 @@
 //! | a replica runs only while it is listed as live, and its log has a record by then | a replica that lost its votes is never taken for a new one |
 //! | the node creates and retires groups only by a catalog as new as the last that it used | after a restart it may see an older one, which lists a retired group |
 
+use pinion_wal::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::{FIRST_INCARNATION, Layout};
@@ -13,7 +14,7 @@ use crate::limits::MEMBERS_MAX;
 use crate::members::{Level, Members};
 use crate::membership::Voters;
 use crate::placement::Placement;
-use crate::{Configuration, FIRST_DATA_GROUP, GroupId, NodeId, ReplicaId};
+use crate::{Configuration, FIRST_DATA_GROUP, NodeId, ReplicaId};
 
 /// The data groups of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

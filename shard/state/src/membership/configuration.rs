@@ -20,12 +20,14 @@
 //! more is stored as the byte 255 and a `u16`.
 
 use bytes::Bytes;
+use pinion_io::planted;
+use pinion_wal::{GroupId, LogIndex};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
+use crate::ReplicaId;
 use crate::limits::{MEMBERS_MAX, NODES_MAX, READERS_MAX, SYSTEM_VOTERS};
 use crate::membership::members::{Level, Members};
 use crate::membership::placement::{Placement, Rule};
-use crate::{GroupId, LogIndex, ReplicaId, planted};
 
 /// See the module page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,9 +4,11 @@
 //! at its own number; or where the founders were [told](VoterSet) to. Later a replica moves only to a member that is new, or from one that is gone, or on the word of an operator
 //! or the scheduler.
 
+use pinion_wal::GroupId;
+
 use crate::limits::{MEMBERS_MAX, VOTERS_MIN};
 use crate::members::Level;
-use crate::{Configuration, GroupId, NodeId, ReplicaId};
+use crate::{Configuration, NodeId, ReplicaId};
 
 /// The replicas that a group shall have, each list rising.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

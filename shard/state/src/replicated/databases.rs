@@ -9,9 +9,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pinion_lsm::Timestamp;
+
 use super::put_count;
 use crate::encoding::take_array;
-use crate::{Keyspace, Malformed, REDIS_KEYSPACE, Timestamp};
+use crate::{Keyspace, Malformed, REDIS_KEYSPACE};
 
 /// The id and the commit timestamp of the last swap, for each database that was ever swapped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,8 +7,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use pinion_lsm::Timestamp;
+
 use super::pins::Pins;
-use crate::{SYSTEM_DATABASE, Slot, Timestamp};
+use crate::{SYSTEM_DATABASE, Slot};
 
 /// One flush of one span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use pinion_lsm::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
 use crate::limits::PINS_MAX;
 
 /// The timestamp of each pinned snapshot, with the oracle's time at which its pin expires.

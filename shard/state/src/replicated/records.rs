@@ -3,9 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use pinion_lsm::Timestamp;
+use pinion_wal::GroupId;
+
 use super::put_count;
+use crate::Malformed;
 use crate::encoding::take_array;
-use crate::{GroupId, Malformed, Timestamp};
 
 /// Names one attempt at a transaction. It holds three big-endian `u64`: the coordinator's node, a
 /// number for its core and start, and a counter.

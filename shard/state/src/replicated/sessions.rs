@@ -11,9 +11,12 @@
 
 use std::collections::BTreeMap;
 
+use pinion_io::planted;
+use pinion_lsm::Timestamp;
+
 use super::{put_count, take};
 use crate::limits::SESSIONS_MAX;
-use crate::{Identity, ReplyError, Role, Timestamp, planted};
+use crate::{Identity, ReplyError, Role};
 
 /// What a group knows of one run of one core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

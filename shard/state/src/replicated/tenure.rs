@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use pinion_io::planted;
 use serde::{Deserialize, Serialize};
 
 use super::pins::Pins;
 use crate::catalog::FIRST_EPOCH;
 use crate::encoding::key::{RECORD_KEYSPACE, prefix_end};
-use crate::{Header, Keyspace, SLOT_COUNT, planted};
+use crate::{Header, Keyspace, SLOT_COUNT};
 
 /// In which epoch a group holds its range, and how far its hand-overs have come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

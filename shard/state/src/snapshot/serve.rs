@@ -1,7 +1,8 @@
 //! How a leader answers the reader of a snapshot.
 
-use pinion_lsm::{KeyRange, Tree};
-use pinion_wal::task::Spawner;
+use pinion_io::planted;
+use pinion_io::task::Spawner;
+use pinion_lsm::{KeyRange, Timestamp, Tree};
 
 use super::{Change, Refusal, locate};
 use crate::encoding::key::prefix_end;
@@ -9,7 +10,7 @@ use crate::limits::{PAGE_BYTES_MAX, SNAPSHOT_PAGE_ROWS};
 use crate::operation::transaction::{Decoded, ReadPage};
 use crate::operation::{Argument, Sequence};
 use crate::replicated::State;
-use crate::{OwnedReply, ReadFailure, Reply, ReplyError, SLOT_COUNT, Timestamp, planted};
+use crate::{OwnedReply, ReadFailure, Reply, ReplyError, SLOT_COUNT};
 
 /// Rows between two offers to let other tasks run.
 const ROWS_PER_PACE: usize = 32;

@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use pinion_lsm::Tree;
-use pinion_wal::task::Spawner;
+use pinion_io::task::Spawner;
+use pinion_lsm::{Timestamp, Tree};
 
 use super::Cut;
 use crate::command::execute::Env;
@@ -14,7 +14,7 @@ use crate::command::operation::payload::serialize;
 use crate::command::tx::{Context, Done, Elements, Need, Tx};
 use crate::encoding::key::{Keyspace, decode_row, element_prefix, prefix_end};
 use crate::membership::members::Level;
-use crate::{Key, Malformed, Row, Timestamp};
+use crate::{Key, Malformed, Row};
 
 /// A key that exists at the time of a snapshot.
 pub struct LiveKey<'a> {

@@ -10,10 +10,13 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
+use pinion_lsm::Timestamp;
+use pinion_wal::GroupId;
 
 use super::one_log::{Answers, Records, Sent};
 use super::{Abort, Link, TransactionId, postpone};
+use crate::ReplyError;
 use crate::command::tx::Locks;
 use crate::command::tx::effects::Share;
 use crate::limits::{
@@ -22,7 +25,6 @@ use crate::limits::{
 use crate::membership::members::Level;
 use crate::operation::transaction::{Commit, Outcome, Prepare, Release, Resolve, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
-use crate::{GroupId, ReplyError, Timestamp, planted};
 
 /// After an overloaded leader has answered, it has this many milliseconds more to tell an outcome.
 const OVERLOAD_GRACE_MS: u64 = 10_000;

@@ -14,11 +14,14 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use pinion_io::planted;
+use pinion_lsm::Timestamp;
+use pinion_wal::GroupId;
+
 use super::{Answer, Link, LocalGroups, TransactionId};
 use crate::command::tx::effects::Share;
 use crate::operation::transaction::Resolve;
 use crate::operation::{Encode, OperationBuf};
-use crate::{GroupId, Timestamp, planted};
 
 /// The replies of secondaries to one kind of record.
 pub(super) type Answers = Vec<(GroupId, Answer)>;

@@ -13,13 +13,15 @@
 
 use std::ops::Range;
 
+use pinion_lsm::Timestamp;
+use pinion_wal::GroupId;
 use rustc_hash::FxHashMap;
 
 use super::Link;
 use crate::encoding::part::Part;
 use crate::operation::transaction::Peek;
 use crate::operation::{Argument, Encode, Sequence};
-use crate::{GroupId, Malformed, OwnedReply, Slot, Timestamp};
+use crate::{Malformed, OwnedReply, Slot};
 
 /// A leader reads the keys of one request without a pause.
 const REQUEST_KEYS_MAX: u32 = 128;

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_wal::GroupId;
 
 use super::commit::{resolve, unresolved};
 use super::{Link, Open, Standing, TransactionId};
-use crate::GroupId;
 use crate::limits::{DECISION_KEPT_MS, PREPARED_PATIENCE_MS, RECOVERY_LOOK_MS};
 use crate::operation::Sequence;
 use crate::operation::transaction::{Forget, Outcome, Verdict};

@@ -11,7 +11,8 @@ mod scan;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_lsm::Timestamp;
 
 use crate::command::execute::Env;
 use crate::command::tx::{Context, GroupKeys, Interrupt, JobStart, Pool, Remote, Stop, Tx};
@@ -21,7 +22,7 @@ use crate::operation::transaction::{AwaitLocks, Grant, Release};
 use crate::operation::{Operation, Sequence};
 use crate::transaction::commit::Ballot;
 use crate::transaction::{Abort, Footprint, Link, TransactionId};
-use crate::{BoxFuture, Key, Keyspace, REDIS_KEYSPACE, ReplyError, Timestamp};
+use crate::{BoxFuture, Key, Keyspace, REDIS_KEYSPACE, ReplyError};
 
 /// A moment between transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -324,7 +325,7 @@ impl Session {
         for (keyspace, key, value) in std::mem::take(&mut self.assumptions) {
             let (key, remote) = (Key::new(key), self.remote());
             let holds = matches!(Box::pin(remote.has_value(keyspace, key, &value)).await, Ok(true));
-            if !holds && !crate::planted::is("assumption-unchecked") {
+            if !holds && !pinion_io::planted::is("assumption-unchecked") {
                 return Err(Abort::Unavailable(remote.link.group_of(key.slot()), ReplyError::TryAgain));
             }
         }

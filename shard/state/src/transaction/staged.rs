@@ -11,13 +11,14 @@
 //! | recovery aborts only if a secondary has neither a `Prepare` nor locks | the coordinator reports a commit |
 //! | after a lost reply, only the primary knows the outcome | recovery commits jobs that run again |
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
+use pinion_wal::GroupId;
 
 use super::commit::{Ballot, await_prepares, finish, learn_outcome, resolve};
 use super::{Abort, Link, TransactionId, postpone};
 use crate::operation::transaction::{Decide, Outcome, Stage, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
-use crate::{GroupId, OwnedReply, ReplyError, planted};
+use crate::{OwnedReply, ReplyError};
 
 impl Ballot<'_> {
     pub(super) async fn commit_staged(

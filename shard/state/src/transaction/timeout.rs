@@ -1,9 +1,8 @@
 //! The time that counts toward `request-timeout`.
 
-use pinion_wal::Mono;
+use pinion_io::{Mono, planted};
 
 use crate::limits::WAIT_MS_MAX;
-use crate::planted;
 
 /// Moves the start or the end of a timeout, so that an attempt from `begun` to `ended` counts for at most [`WAIT_MS_MAX`].
 ///

@@ -1,11 +1,11 @@
 //! Operations on a lone node: the feature level, WATCH and the safe point, and garbage collection.
 
-use pinion_shard::members::Level;
-use pinion_shard::operation::hash::{Condition, HExpire, HLen, HSet};
-use pinion_shard::operation::keyspace::{Watch, Write};
-use pinion_shard::operation::stream::{Keep, NewId, Trim, XAdd, XLen, XTrim};
-use pinion_shard::operation::{Encode, OperationBuf, Sequence};
-use pinion_shard::{List, limits};
+use pinion_state::List;
+use pinion_state::members::Level;
+use pinion_state::operation::hash::{Condition, HExpire, HLen, HSet};
+use pinion_state::operation::keyspace::{Watch, Write};
+use pinion_state::operation::stream::{Keep, NewId, Trim, XAdd, XLen, XTrim};
+use pinion_state::operation::{Encode, OperationBuf, Sequence};
 
 use super::*;
 
@@ -81,7 +81,7 @@ fn restart(node: SimNode) -> SimNode {
 fn operations_wait_for_the_feature_level() {
     let mut node = start(SimDisk::new(1, Faults::default()), options());
     submit(&mut node, &hset("refused", 1));
-    node.pass_to(node.now().wall_ms + limits::WAIT_MS_MAX + 100);
+    node.pass_to(node.now().wall_ms + pinion_state::limits::WAIT_MS_MAX + 100);
     assert_eq!(node.take_reply(to(1, 0)), error(ReplyError::TryAgain));
     submit(&mut node, &hset("delayed", 1));
     raise_level(&mut node);
@@ -109,7 +109,7 @@ fn watching_an_absent_key_holds_the_safe_point_for_a_bounded_time() {
         }
         apply(&node).1
     };
-    assert!(write_for(limits::WATCH_HOLD_MS - 2_000) <= watched_at);
+    assert!(write_for(pinion_state::limits::WATCH_HOLD_MS - 2_000) <= watched_at);
     assert!(write_for(4_000) > watched_at);
 }
 
@@ -129,7 +129,7 @@ fn element_rows_are_dropped_however_their_hash_disappears() {
     let removals = [
         Command::Del { keys: List::new(&[b"doomed"]) },
         Command::Set { key, value: b"v", when: SetWhen::Always, expire: Expire::Clear, get: false },
-        Command::Expire { key, expire: Expire::In(100), when: pinion_shard::ExpireWhen::Always },
+        Command::Expire { key, expire: Expire::In(100), when: pinion_state::ExpireWhen::Always },
         Command::Transfer { keys: List::new(&[b"kept", b"doomed"]), replace: true, remove: true },
     ];
     for (number, command) in removals.into_iter().enumerate() {

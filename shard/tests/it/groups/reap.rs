@@ -47,7 +47,7 @@ fn a_sweep_waits_for_the_latest_expiry_there_is() {
 /// What a FLUSHALL has hidden is not reclaimed again, key by key, when it expires.
 #[test]
 fn what_was_flushed_is_not_reaped() {
-    let mut node = mortals(10 * pinion_shard::limits::REAP_ROWS, Expire::In(300));
+    let mut node = mortals(10 * pinion_state::limits::REAP_ROWS, Expire::In(300));
     let mut builder = BatchBuilder::default();
     builder.push(&Command::FlushAll);
     node.submit(GROUP, builder.finish(Kind::Commands, Origin { node: NodeId(1), core: CoreId(0), slot: 4 }));

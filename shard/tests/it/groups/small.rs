@@ -1,7 +1,7 @@
 //! A group that writes little, in one log with a group that writes much.
 
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{Fault, Rule};
+use pinion_io::disk::OpKind;
+use pinion_testkit::disk::{Fault, Rule};
 
 use super::*;
 

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use pinion_lsm::Timestamp;
 use pinion_state::operation::transaction::Verdict;
-use pinion_state::{GroupId, Timestamp};
+use pinion_wal::GroupId;
 
 use super::coordinator::Reply;
 use super::{ATTEMPTS_MAX, Bug, Commit, Message, PLAIN, Request, State};

@@ -4,7 +4,8 @@
 use pinion_state::apply::Fence;
 use pinion_state::catalog::{HandOver, Job, Phase, Progress, Voters};
 use pinion_state::placement::{Placement, Rule};
-use pinion_state::{Configuration, GroupId, State};
+use pinion_state::{Configuration, State};
+use pinion_wal::GroupId;
 
 use super::committed::{Change, Committed, Guard, index_of};
 use super::log::{Entry, Log, nodes_of, replicas_on};

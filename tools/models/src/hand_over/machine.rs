@@ -4,18 +4,18 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_lsm::{Cache, Engine, Options, TreeId};
+use pinion_io::Ticks;
+use pinion_io::disk::Disk;
+use pinion_io::task::{Class, Tasks};
+use pinion_lsm::{Cache, Engine, Options, Timestamp, TreeId};
 use pinion_state::apply::{Fence, Step, ingest};
 use pinion_state::catalog::{Checkpoint, to_json};
 use pinion_state::members::Level;
 use pinion_state::{
-    Apply, BatchBuilder, Committed, Control, CoreId, Kind, Lanes, NodeId, Origin, Reply, Stamp, State, Term,
-    Timestamp,
+    Apply, BatchBuilder, Committed, Control, CoreId, Kind, Lanes, NodeId, Origin, Reply, Stamp, State,
 };
-use pinion_wal::Ticks;
-use pinion_wal::disk::Disk;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::task::{Class, Tasks};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_wal::Term;
 
 use super::log::Entry;
 

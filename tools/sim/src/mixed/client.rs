@@ -9,15 +9,14 @@ use std::ops::RangeBounds;
 use std::rc::Rc;
 use std::task::Poll;
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_shard::GroupId;
-use pinion_turn::sim::{Cluster, ClusterClient};
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_protocol::resp::reply::Value;
+use pinion_server_testkit::{Cluster, ClusterClient};
+use pinion_wal::GroupId;
 
-use super::REQUEST_TIMEOUT_MS;
-use super::Report;
 use super::faults::Fault;
 use super::features::Models;
+use super::{REQUEST_TIMEOUT_MS, Report};
 use crate::connection::ANSWER_MS_MAX;
 use crate::mirror::Requests;
 use crate::patient::Patient;
@@ -124,7 +123,7 @@ impl Scene {
         }
         let nodes = (0..self.patient.cluster.count()).filter_map(|node| self.patient.cluster.node(node));
         let full = nodes.filter(|node| node.machines().any(|core| core.owner().lacks_space()));
-        if full.count() >= pinion_shard::limits::REPLICATION_FACTOR.into() {
+        if full.count() >= pinion_state::limits::REPLICATION_FACTOR.into() {
             self.all_full_until = self.now().plus_millis(REPORT_MS);
         }
     }

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use pinion_shard::{Configuration, FIRST_DATA_GROUP, GroupId, NodeId};
-use pinion_turn::sim::Cluster;
+use pinion_server_testkit::Cluster;
+use pinion_state::{Configuration, FIRST_DATA_GROUP, NodeId};
+use pinion_wal::GroupId;
 
 #[derive(Default)]
 pub(super) struct Copies {

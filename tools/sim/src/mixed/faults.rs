@@ -1,11 +1,11 @@
 //! The lasting faults of a mixed seed.
 
-use pinion_host::observe::board::Health;
-use pinion_shard::cluster::{self, KEEPER, Subject as _};
-use pinion_turn::sim::Node;
-use pinion_wal::Mono;
-use pinion_wal::disk::OpKind;
-use pinion_wal::disk::sim::{self, Faults, PATTERNS, Rule, SimDisk};
+use pinion_io::Mono;
+use pinion_io::disk::OpKind;
+use pinion_metrics::board::Health;
+use pinion_server_testkit::Node;
+use pinion_shard_testkit::cluster::{self, KEEPER, Subject as _};
+use pinion_testkit::disk::{self, Faults, PATTERNS, Rule, SimDisk};
 
 use super::client::Scene;
 use crate::patient::Patient;
@@ -114,7 +114,7 @@ impl Episode {
                     path_part: suffix.to_owned(),
                     nth: 1,
                     for_ever: true,
-                    fault: sim::Fault::NoSpace,
+                    fault: disk::Fault::NoSpace,
                 };
                 self.disk(patient)
                     .set_faults(Faults { rules: vec![rule(".table"), rule(".blob")], ..Faults::default() });

@@ -15,7 +15,7 @@ mod users;
 
 use std::ops::Range;
 
-use pinion_wal::Mono;
+use pinion_io::Mono;
 
 use super::Task;
 use super::client::{Outcome, Stop, World};

@@ -6,9 +6,9 @@
 //! The fault stays within the guarantees: every peer runs for long enough after the snapshot to have stored the
 //! member's later progress, and only one disk is lost.
 
-use pinion_shard::cluster::{self, Subject as _};
-use pinion_turn::sim::Node;
-use pinion_wal::disk::sim::{Faults, PATTERNS, Pattern, SimDisk};
+use pinion_server_testkit::Node;
+use pinion_shard_testkit::cluster::{self, Subject as _};
+use pinion_testkit::disk::{Faults, PATTERNS, Pattern, SimDisk};
 
 use super::Run;
 use super::faults::{Episode, FOREVER_MS, Fault};

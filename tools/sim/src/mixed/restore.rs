@@ -3,13 +3,13 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use pinion_shard::ClusterId;
-use pinion_shard::layout::Founding;
-use pinion_shard::recovery::{Options, RecoveryError, Restore};
-use pinion_shard::snapshot::Cut;
-use pinion_turn::sim::{Cluster, NodeOptions};
-use pinion_wal::crypto::Keys;
-use pinion_wal::disk::sim::{Faults, Pattern, SimDisk};
+use pinion_io::crypto::Keys;
+use pinion_server_testkit::{Cluster, NodeOptions};
+use pinion_shard::directory::recovery::{Options, RecoveryError, Restore};
+use pinion_state::ClusterId;
+use pinion_state::layout::Founding;
+use pinion_state::snapshot::Cut;
+use pinion_testkit::disk::{Faults, Pattern, SimDisk};
 
 use super::PHASE_MS_MAX;
 use super::client::World;

@@ -10,7 +10,7 @@
 //! | `SESSION` | every value that the visit has got, and the same as `STALE 1000` |
 //! | `SESSION` and `STALE` | every value that any client had got when a presented token was requested |
 
-use pinion_command::protocol::resp::reply::Value;
+use pinion_protocol::resp::reply::Value;
 
 use super::{Call, Model, Resumed, Status, multi, requests};
 use crate::Counts;

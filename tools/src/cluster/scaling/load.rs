@@ -6,9 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, Value};
-use crate::cluster::site::{REQUEST_PATIENCE, Site};
+use pinion_protocol::resp::reply::Value;
+
+use crate::client::Client;
 use crate::cluster::stop_after;
+use crate::faults::site::{REQUEST_PATIENCE, Site};
 
 const CLIENTS: usize = 4;
 /// The keys of each client.

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use pinion_bench::plot::{self, Chart, Line, Scale};
 use pinion_bench::text::say;
-use pinion_core::info::human;
+use pinion_server::admin::info::human;
 use pinion_shard::scheduler::{Health, NodeOutlook, Outlook};
 
 use crate::cluster::scheduler::outlook;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use pinion_core::command::{find, key_uses};
-use pinion_core::resp::{Arguments, Limits, Next, Parser};
+use pinion_command::{find, key_uses};
+use pinion_protocol::resp::{Arguments, Limits, Next, Parser};
 
 use super::Write;
 use crate::migrate::connection::{Connection, strings};

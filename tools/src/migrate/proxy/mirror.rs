@@ -8,9 +8,10 @@ use std::fmt::Write as _;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use pinion_protocol::resp::reply::Value;
+
 use super::request::{Effect, Replay, command_bytes, digest};
 use super::{Mode, Proxy, lock};
-use crate::client::Value;
 use crate::migrate::connection::{Connection, error_code};
 use crate::migrate::value::{Stored, hash};
 use crate::migrate::write::{BATCH_BYTES, BATCH_COMMANDS, replay, store};

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 
-use pinion_core::command::{Spec, find, key_uses};
-use pinion_core::resp;
+use pinion_command::{Spec, find, key_uses};
+use pinion_protocol::resp;
+use pinion_protocol::resp::reply::Value;
 use sha1::{Digest, Sha1};
 
-use crate::client::Value;
 use crate::migrate::connection::{error_code, strings};
 use crate::migrate::value::hash;
 use crate::migrate::{Command, Key, command, deadline, destination, is, now_ms, parse, text};
@@ -76,7 +76,7 @@ impl Request {
     pub fn new(request: resp::Request<'_>) -> Self {
         let words: Command = request.args(0).map(<[u8]>::to_vec).collect();
         let Ok((_, spec)) = find(request) else {
-            let is_container = pinion_core::command::lookup(&words[0]).is_some();
+            let is_container = pinion_command::lookup(&words[0]).is_some();
             let (keys, access) = match words.len() {
                 2.. if !is_container => (vec![1], Access::Unknown),
                 _ => (Vec::new(), Access::None),

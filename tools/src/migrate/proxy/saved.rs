@@ -8,7 +8,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-use pinion_wal::disk::FileLock;
+use pinion_io::disk::FileLock;
 
 use super::Mode;
 use crate::migrate::connection::Endpoint;

@@ -12,12 +12,12 @@ use std::net::TcpStream;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use pinion_core::resp::{Arguments, Limits, Next, Parser};
+use pinion_protocol::resp::reply::Value;
+use pinion_protocol::resp::{Arguments, Limits, Next, Parser};
 
 use super::locks::{Claim, Guard};
 use super::request::{Access, Request};
 use super::{Mode, Proxy, lock};
-use crate::client::Value;
 use crate::migrate::connection::{Connection, elements, error_code, strings, wait_readable};
 use crate::migrate::{Command, command, is, parse};
 

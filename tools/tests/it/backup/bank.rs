@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pinion_tools::cluster::nodes::Options;
-use pinion_tools::cluster::site::Site;
+use pinion_tools::faults::site::Site;
 
 use super::*;
 

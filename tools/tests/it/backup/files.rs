@@ -1,6 +1,6 @@
 //! Backups of a single server in a directory.
 
-use pinion_wal::crypto::KeyRing;
+use pinion_io::crypto::KeyRing;
 
 use super::*;
 use crate::migrate::fill;

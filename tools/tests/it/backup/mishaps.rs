@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
-use pinion_wal::crypto::KeyRing;
+use pinion_io::crypto::KeyRing;
 
 use super::*;
 

@@ -7,9 +7,9 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use pinion_shard::recovery;
+use pinion_io::disk::rehearsal::Rehearsal;
+use pinion_shard::directory::recovery;
 use pinion_tools::key::KeyFile;
-use pinion_wal::disk::rehearsal::Rehearsal;
 
 use super::{recorded, stores};
 use crate::{oracle, tree};
@@ -27,7 +27,9 @@ fn replayed(dir: &Path) -> String {
     let mut lines = String::new();
     for node in (1..).map(|number| format!("node-{number}")).take_while(|node| dir.join(node).exists()) {
         let mut disk = Rehearsal::new(dir.join(&node)).expect("the directory exists");
-        for (group, (entry, digest)) in recovery::digests(&mut disk, &options).expect("the logs replay") {
+        for (group, (entry, digest)) in
+            pinion_shard::directory::recovery::digests(&mut disk, &options).expect("the logs replay")
+        {
             let _ = writeln!(lines, "{node} group {group} entry {entry} digest {:032x}", digest.0);
         }
     }

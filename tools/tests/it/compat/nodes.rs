@@ -5,9 +5,10 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use pinion_tools::client::{Client, Value};
-use pinion_tools::cluster::site::{START, Site};
+use pinion_protocol::resp::reply::Value;
+use pinion_tools::client::Client;
 use pinion_tools::cluster::survey::{Contact, Survey, within};
+use pinion_tools::faults::site::{START, Site};
 use pinion_tools::login::Login;
 use pinion_tools::process::{Running, Server};
 
@@ -28,7 +29,7 @@ pub fn unused_port() -> u16 {
 
 /// Describes `count` one-core nodes with their data in `dir/node-N`. Several nodes form a cluster.
 pub fn site(program: &Path, dir: &Path, count: usize) -> Site {
-    let cpus = pinion_core::pin::available();
+    let cpus = pinion_runtime::pin::available();
     let peers: Vec<String> = (0..count).map(|_| format!("127.0.0.1:{}", unused_port())).collect();
     let server = |node: usize| {
         let mut arguments = vec!["--memory".to_owned(), "256MiB".to_owned()];
@@ -45,7 +46,8 @@ pub fn site(program: &Path, dir: &Path, count: usize) -> Site {
 
 /// Gives the first node up to `cores` CPUs.
 pub fn set_cores(site: &mut Site, cores: usize) {
-    let cpus: Vec<String> = pinion_core::pin::available().iter().take(cores).map(usize::to_string).collect();
+    let cpus: Vec<String> =
+        pinion_runtime::pin::available().iter().take(cores).map(usize::to_string).collect();
     site.servers[0].1 = cpus.join(",");
 }
 

@@ -20,7 +20,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use pinion_tools::cluster::site::Site;
+use pinion_tools::faults::site::Site;
 use serde_json::Value as Json;
 
 use super::transcript::{difference, items, replay, text};

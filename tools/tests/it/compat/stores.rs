@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use pinion_tools::client::Value;
-use pinion_tools::cluster::site::Site;
+use pinion_protocol::resp::reply::Value;
 use pinion_tools::cluster::survey::within;
+use pinion_tools::faults::site::Site;
 
 use super::nodes::{self, Connection, WAIT_SECONDS};
 use crate::{built, oracle, tree};

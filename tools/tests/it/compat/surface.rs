@@ -19,10 +19,10 @@ use std::path::Path;
 use std::process::Command;
 
 use clap::CommandFactory;
-use pinion_core::config::{Kind, SETTINGS};
-use pinion_tools::client::Value;
-use pinion_tools::cluster::site::Site;
+use pinion_config::{Kind, SETTINGS};
+use pinion_protocol::resp::reply::Value;
 use pinion_tools::cluster::survey::within;
+use pinion_tools::faults::site::Site;
 use serde_json::Value as Json;
 
 use super::nodes::{self, Connection, WAIT_SECONDS};

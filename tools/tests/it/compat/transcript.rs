@@ -14,9 +14,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pinion_tools::client::{Client, Value};
-use pinion_tools::cluster::site::{START, Site};
+use pinion_protocol::resp::reply::Value;
+use pinion_tools::client::Client;
 use pinion_tools::cluster::survey::within;
+use pinion_tools::faults::site::{START, Site};
 use reqwest::RequestBuilder;
 use serde_json::{Map, Value as Json, json};
 use tokio::runtime::{Builder, Runtime};
@@ -124,7 +125,7 @@ struct Clients<'a> {
 impl<'a> Clients<'a> {
     fn connect(site: &'a Site, node: usize) -> Self {
         // reqwest needs a provider even for plain HTTP. Only the first call installs it.
-        let _ = Arc::unwrap_or_clone(pinion_core::host::tls::provider()).install_default();
+        let _ = Arc::unwrap_or_clone(pinion_protocol::tls::provider()).install_default();
         let timeout = Duration::from_secs(WAIT_SECONDS);
         let builder = || reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(timeout);
         Self {

@@ -5,11 +5,11 @@
 
 use std::path::Path;
 
-use pinion_shard::members::Level;
-use pinion_tools::client::Value;
-use pinion_tools::cluster::chaos::under_load;
-use pinion_tools::cluster::site::{START, Site};
+use pinion_protocol::resp::reply::Value;
+use pinion_state::members::Level;
 use pinion_tools::cluster::survey::within;
+use pinion_tools::faults::chaos::under_load;
+use pinion_tools::faults::site::{START, Site};
 use pinion_tools::process::Running;
 
 use super::nodes::{self, Connection, WAIT_SECONDS};

@@ -1,6 +1,6 @@
 //! `import`, `export` and `compare`.
 
-use pinion_shard::rdb::{crc64, put_length, put_string};
+use pinion_state::rdb::{crc64, put_length, put_string};
 
 use super::*;
 

@@ -1,8 +1,9 @@
 use std::collections::BTreeSet;
 
+use pinion_io::crypto::{KeyError, KeyInUse, KeyRing, Keys, WRAPPED_KEY_BYTES};
+use pinion_io::disk::{BLOCK_BYTES, Driver};
+
 use super::*;
-use crate::crypto::{KeyError, KeyInUse, KeyRing, Keys, WRAPPED_KEY_BYTES};
-use crate::disk::{BLOCK_BYTES, Driver};
 use crate::log::format::{Block, inspect, seal_block};
 
 const MARKER: &[u8] = b"secret-marker";

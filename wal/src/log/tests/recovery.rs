@@ -1,7 +1,8 @@
 //! What an open reads at a time, and what it keeps.
 
+use pinion_io::disk::{BLOCK_BYTES, Driver};
+
 use super::*;
-use crate::disk::{BLOCK_BYTES, Driver};
 use crate::log::head::Head;
 
 const GROUP: GroupId = GroupId(1);

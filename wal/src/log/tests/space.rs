@@ -1,7 +1,8 @@
 //! Segments that are used again, and what a full disk leaves possible.
 
+use pinion_io::disk::Driver;
+
 use super::*;
-use crate::disk::Driver;
 
 /// D6: a log that needs segments faster than they are built uses those again that nobody needs: it does not wait for a
 /// build while they lie idle, and its files do not grow in number.
@@ -45,7 +46,7 @@ fn a_loss_is_accepted_on_a_full_disk() {
     let (disk, mut sim) = (Disk::new(), SimDisk::from_image(image, 1, Faults::default()));
     let (mut wal, _) = block_on(&disk, &mut sim, None, reopened(&disk));
     while wal.background.ready.len() < 2 {
-        crate::disk::Driver::drive(&mut sim, &disk);
+        pinion_io::disk::Driver::drive(&mut sim, &disk);
         wal.poll(Mono(0)).unwrap();
     }
     let image = sim.crashed(Pattern::Nothing, 0);

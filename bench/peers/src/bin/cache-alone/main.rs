@@ -7,7 +7,7 @@
 //! pushes out another. The bytes of blocks are not touched.
 
 #[expect(dead_code, reason = "only blocks are cached here")]
-#[path = "../../../../../lsm/src/cache/mod.rs"]
+#[path = "../../../../../lsm/src/cache.rs"]
 mod cache;
 mod stand_ins;
 #[path = "../../../../src/trace.rs"]

@@ -10,9 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use pinion_shard::operation::{OperationBuf, Piece};
-use pinion_shard::{Command, CoreId, Identity, Key};
-use pinion_wal::Mono;
+use pinion_io::Mono;
+use pinion_state::operation::{OperationBuf, Piece};
+use pinion_state::{Command, CoreId, Identity, Key};
 
 use super::{Park, Supply};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use pinion_host::observe::stages::Trail;
-use pinion_shard::{CoreId, Reply, ReplyError, ReplyTo};
+use pinion_metrics::stages::Trail;
+use pinion_state::{CoreId, Reply, ReplyError, ReplyTo};
 
 use super::Responder;
 use crate::exchange::message;

@@ -1,12 +1,12 @@
 //! Records the stage timestamps of flights from this core, its siblings and other nodes.
 
-use pinion_host::observe::stages::{Stage, Trail};
-use pinion_shard::{CoreId, Milestone};
-use pinion_wal::planted;
+use pinion_io::planted;
+use pinion_metrics::stages::{Stage, Trail};
+use pinion_state::{CoreId, Milestone};
 
 use super::Responder;
-use crate::cluster::peers::is_guest;
 use crate::exchange::flight::{Flights, Recipient};
+use crate::routing::peers::is_guest;
 
 impl Responder {
     fn trail_of<'a>(

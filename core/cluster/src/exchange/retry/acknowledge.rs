@@ -2,13 +2,14 @@
 //!
 //! Only the identity of a later request can say so. The origin therefore sends a write without any effect.
 
-use pinion_shard::{BatchBuilder, Command, GroupId, List, Origin};
-use pinion_wal::planted;
+use pinion_io::planted;
+use pinion_state::{BatchBuilder, Command, List, Origin};
+use pinion_wal::GroupId;
 
 use super::Retries;
-use crate::cluster::owner::Owner;
 use crate::exchange::flight::Recipient;
 use crate::exchange::{Collector, Context};
+use crate::routing::owner::Owner;
 
 /// Fewer bytes of replies wait for the next request of a client.
 const REPLY_BYTES_MIN: usize = 64 << 10;

@@ -9,9 +9,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use pinion_shard::transaction::postpone;
-use pinion_shard::{GroupId, Read, Reply, ReplyError};
-use pinion_wal::{Mono, planted};
+use pinion_io::{Mono, planted};
+use pinion_state::transaction::postpone;
+use pinion_state::{Read, Reply, ReplyError};
+use pinion_wal::GroupId;
 
 use super::{Recipient, Retries};
 use crate::exchange::depart::{After, Target};

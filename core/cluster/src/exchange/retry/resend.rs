@@ -1,15 +1,16 @@
 //! The steps of a turn that keep new requests, send waiting ones and fail overdue ones.
 
-use pinion_shard::members::Level;
-use pinion_shard::{Displaced, GroupId, Read, Reply, ReplyError};
+use pinion_state::members::Level;
+use pinion_state::{Displaced, Read, Reply, ReplyError};
+use pinion_wal::GroupId;
 
 use super::reads::{Due, WithheldRead};
 use super::writes::BatchCopy;
 use super::{IDENTITY_MARGIN_MS, Retries, Terms};
-use crate::cluster::owner::Owner;
 use crate::exchange::depart::After;
 use crate::exchange::message::{Item, Items};
 use crate::exchange::{Collector, Context};
+use crate::routing::owner::Owner;
 
 /// One turn sends about this many bytes of waiting batches.
 const TURN_BYTES_MAX: usize = 4 << 20;

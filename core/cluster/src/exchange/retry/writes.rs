@@ -12,10 +12,11 @@
 
 use std::collections::VecDeque;
 
-use pinion_shard::limits::DOUBT_MS_MAX;
-use pinion_shard::transaction::postpone;
-use pinion_shard::{BatchBuf, GroupId, Identity, Reply, ReplyError, Role};
-use pinion_wal::{Mono, planted};
+use pinion_io::{Mono, planted};
+use pinion_state::limits::DOUBT_MS_MAX;
+use pinion_state::transaction::postpone;
+use pinion_state::{BatchBuf, Identity, Reply, ReplyError, Role};
+use pinion_wal::GroupId;
 
 use super::{Recipient, Retries, Terms};
 

@@ -11,9 +11,9 @@
 //! | cleanup | In the end, no other files remain. |
 
 use futures_util::future::join3;
+use pinion_testkit::seeds::Seeds;
 
 use super::*;
-use crate::seeds::Seeds;
 
 const DEAD_AFTER_MS: u64 = 15_000;
 /// Far less than the pause between two periodic passes, so a repair must be triggered.
@@ -298,7 +298,7 @@ fn random_seeds_find_the_planted_bugs() {
         ("full-holder-not-replaced", "repair", 18),
         ("copy-deleted-unconfirmed", "durability", 1),
     ] {
-        crate::planted::plant(bug);
+        pinion_io::planted::plant(bug);
         let found =
             (first..first + 200).find(|seed| simulate(*seed).is_err_and(|why| why.starts_with(invariant)));
         println!("{bug}: seed {}", found.unwrap_or_else(|| panic!("no seed finds {bug}")));

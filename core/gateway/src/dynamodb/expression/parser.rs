@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::LazyLock;
 
+use pinion_io::collect::CollectTree as _;
+
 use super::Scope;
 use super::path::{Path, Step};
-use crate::collect::CollectTree as _;
 use crate::dynamodb::error::{Error, Kind, Result, invalid, require};
 use crate::dynamodb::value::{DEPTH_MAX, Value};
 

@@ -1,5 +1,5 @@
 use fastrand::Rng;
-use pinion_wal::fuzz::Rounds;
+use pinion_testkit::fuzz::Rounds;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::super::chunked::Decoder;

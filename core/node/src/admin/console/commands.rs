@@ -4,8 +4,8 @@
 //! None changes a key or a user, so a stolen token cannot do that either.
 
 use hyper::StatusCode;
-use pinion_command::protocol::resp::{Encoder, Protocol};
-use pinion_shard::catalog::Request;
+use pinion_protocol::resp::{Encoder, Protocol};
+use pinion_state::catalog::Request;
 
 use super::Refusal;
 

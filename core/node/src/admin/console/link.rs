@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use pinion_command::protocol::resp::Protocol;
-use pinion_command::protocol::resp::reply::Framer;
+use pinion_protocol::resp::Protocol;
+use pinion_protocol::resp::reply::Framer;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio::time::timeout;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use pinion_command::acl::{Hash, Users};
-use pinion_command::mesh::publish::Published;
+use pinion_mesh::publish::Published;
 use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;

@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use pinion_host::observe::metrics::Kind;
-use pinion_host::observe::metrics::Kind::{Now, Total};
-use pinion_host::observe::storage::FIGURES;
+use pinion_metrics::counters::Kind::{self, Now, Total};
+use pinion_metrics::storage::FIGURES;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{Family, Scrape, metric_type};

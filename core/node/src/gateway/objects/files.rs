@@ -12,7 +12,7 @@ use bytes::Bytes;
 use pinion_gateway::blobs::format::{DIRECTORY, file_named, path_of, section_name};
 use pinion_gateway::blobs::{File, Volume};
 use pinion_gateway::pool::Pool;
-use pinion_wal::planted;
+use pinion_io::planted;
 use tokio::sync::Semaphore;
 
 use crate::gateway::host::Boxed;

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use pinion_command::mesh::publish::Published;
-use pinion_command::protocol::endpoint::Endpoint;
+use pinion_config::Live;
 use pinion_gateway::blobs::{Blobs, Call, MESSAGE_BYTES_MAX};
 use pinion_gateway::pool::Pool;
 use pinion_gateway::service::Socket;
-use pinion_host::config::Live;
+use pinion_mesh::publish::Published;
+use pinion_protocol::endpoint::Endpoint;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -108,7 +108,7 @@ impl Dialer {
             Endpoint::Ip(address) => vec![address],
             Endpoint::Name(name, port) => {
                 let ips =
-                    tokio::task::spawn_blocking(move || pinion_host::host::resolver::lookup(&name)).await??;
+                    tokio::task::spawn_blocking(move || pinion_runtime::resolver::lookup(&name)).await??;
                 ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
             }
         };

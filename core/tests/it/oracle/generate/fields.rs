@@ -1,6 +1,6 @@
 //! BITFIELD, LCS, DUMP and RESTORE.
 
-use pinion_core::dump::dump;
+use pinion_protocol::dump::dump;
 
 use super::{Generator, Request};
 

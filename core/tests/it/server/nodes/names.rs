@@ -1,8 +1,8 @@
 //! Real processes that use a host name. `localhost` needs no name server.
 
-use pinion_core::config::Endpoint;
-use pinion_core::host::tls::{NodeFiles, NodeIdentity};
-use pinion_core::node::members_at;
+use pinion_node::members_at;
+use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::tls::{NodeFiles, NodeIdentity};
 
 use super::super::doors::free_port;
 use super::super::doors::testing::{Authority, Issued};

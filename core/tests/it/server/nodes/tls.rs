@@ -3,10 +3,10 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
-use pinion_core::host::tls::{NodeFiles, NodeIdentity};
-use pinion_core::node::{members, remove_member};
-use pinion_core::peers::card::Card;
-use pinion_core::peers::packet::{Kind, put};
+use pinion_node::{members, remove_member};
+use pinion_protocol::card::Card;
+use pinion_protocol::packet::{Kind, put};
+use pinion_protocol::tls::{NodeFiles, NodeIdentity};
 use rustls::{ClientConnection, StreamOwned};
 
 use super::super::doors::free_port;
@@ -88,7 +88,7 @@ fn wrong_files_are_not_taken(nodes: &Nodes, client: &mut Client) {
 #[test]
 fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     let Some(cpus) = cpus(1) else { return };
-    pinion_core::node::make_room_for(2 * SILENT_CLIENTS).expect("so many files may be open");
+    pinion_node::make_room_for(2 * SILENT_CLIENTS).expect("so many files may be open");
     let nodes = Nodes::new("tls", 9);
     let [old, new, of_clients] = ["old", "new", "clients"].map(Authority::new);
     [&old, &old, &new].into_iter().enumerate().for_each(|(node, authority)| nodes.certify(node, authority));

@@ -10,17 +10,17 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use pinion_io::disk::{Disk, DiskError};
 use pinion_lsm::{Boundary, KeyRange, TreeId, remove_all};
-use pinion_wal::LogId;
-use pinion_wal::disk::{Disk, DiskError};
+use pinion_state::catalog::{Catalog, Checkpoint, GroupRecord};
+use pinion_state::layout::{self, Home};
+use pinion_state::membership::Voters;
+use pinion_state::{CATALOG_GROUP, FIRST_DATA_GROUP, Layout, RangeId, State};
+use pinion_wal::{GroupId, LogId, LogIndex};
 
 use super::super::owners::{Assignment, Inventory, Source};
 use super::{Plan, RecoveryError, Rewrite, Tables, Workspace, restart_log, set_aside};
-use crate::apply::State;
-use crate::catalog::{Catalog, Checkpoint, GroupRecord, Voters};
 use crate::directory::replay::fresh;
-use crate::layout::{self, Home, Layout};
-use crate::{CATALOG_GROUP, FIRST_DATA_GROUP, GroupId, LogIndex, RangeId};
 
 /// How the rows of a group change.
 enum Rows {

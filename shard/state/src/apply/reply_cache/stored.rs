@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use pinion_lsm::{Cell, Cursor, KeyRange, Tree};
+use pinion_io::planted;
+use pinion_lsm::{Cell, Cursor, KeyRange, Timestamp, Tree};
 
 use super::{Entry, Key};
+use crate::SYSTEM_KEYSPACE;
 use crate::apply::store::Store;
-use crate::{SYSTEM_KEYSPACE, Timestamp, planted};
 
 /// The keyspace, and the slot 0.
 const PREFIX: [u8; 4] = [SYSTEM_KEYSPACE.kind, 1, 0, 0];

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use pinion_wal::seeds;
+use pinion_lsm::Timestamp;
+use pinion_testkit::seeds;
+use pinion_wal::Term;
 
 use super::replica::{Replica, committed};
 use crate::census::{Expired, Point};
 use crate::members::Level;
 use crate::{
     ALL_DATABASES, BatchBuilder, Command, Configuration, Expire, Key, Keyspace, List, OwnedReply, Read,
-    ReplicaId, Reply, SetWhen, Term, Timestamp,
+    ReplicaId, Reply, SetWhen,
 };
 
 const DATABASES: [u8; 3] = [0, 1, 254];

@@ -1,5 +1,7 @@
 //! Commands near their limits on memory and work.
 
+use pinion_lsm::Timestamp;
+
 use super::replica::Replica;
 use crate::command::execute::Env;
 use crate::command::operation::hash::HSet;
@@ -8,7 +10,7 @@ use crate::command::operation::stream::storage::Stream;
 use crate::command::operation::{Encode, OperationBuf, Program, Sequence};
 use crate::command::tx::{Context, Outcome, Tx};
 use crate::limits::{EXEC_LEVEL, ExecLimits};
-use crate::{Key, REDIS_KEYSPACE, Timestamp, rdb};
+use crate::{Key, REDIS_KEYSPACE, rdb};
 
 fn begin(replica: &Replica, notifies: bool) -> Tx {
     let (at, keyspace) = (Timestamp(10_000), REDIS_KEYSPACE);

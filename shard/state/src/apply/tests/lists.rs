@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use fastrand::Rng;
-use pinion_lsm::{KeyRange, Options};
+use pinion_lsm::{KeyRange, Options, Timestamp};
 
 use super::replica::{Replica, committed};
 use crate::command::operation::exec::Exec;
@@ -15,7 +15,7 @@ use crate::encoding::key::{element_prefix, prefix_end};
 use crate::encoding::part::{Part, reply_of};
 use crate::encoding::row::Row;
 use crate::reply::OwnedReply;
-use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, RowKind, Timestamp};
+use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, RowKind};
 
 type Model = VecDeque<Vec<u8>>;
 /// An operation and its encoded reply.
@@ -253,7 +253,7 @@ fn block(steps: &[OperationBuf]) -> OperationBuf {
 
 /// Returns the greatest height that the tree reached.
 fn run_against_model(element_bytes: usize, target_len: usize, rounds: usize) -> usize {
-    let seed = pinion_wal::seeds::seed(1);
+    let seed = pinion_testkit::seeds::seed(1);
     let mut workload = Workload { rng: Rng::with_seed(seed), model: Model::new(), element_bytes, target_len };
     let (mut replica, mut height_max) = (Replica::open(4), 0);
     workload.model = (0..target_len).map(|_| workload.element()).collect();

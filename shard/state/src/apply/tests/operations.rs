@@ -7,6 +7,8 @@ mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pinion_lsm::Timestamp;
+
 use super::replica::{Replica, committed, control_entry};
 use super::{NIL, get, set};
 use crate::command::operation::exec::{Exec, Watched};
@@ -20,7 +22,7 @@ use crate::members::Level;
 use crate::reply::OwnedReply;
 use crate::{
     BatchBuf, BatchBuilder, Command, Committed, Control, Expire, ExpireWhen, Key, Kind, List, Read, Reply,
-    ReplyError, Stamp, Timestamp,
+    ReplyError, Stamp,
 };
 
 fn wrap(command: Command<'_>) -> OperationBuf {
@@ -444,5 +446,5 @@ fn reads_between_the_slices_of_a_write_find_the_old_versions() {
 #[cfg(debug_assertions)]
 fn overwriting_between_slices_is_caught() {
     let test = "apply::tests::operations::reads_between_the_slices_of_a_write_find_the_old_versions";
-    pinion_wal::planted::assert_caught("overwritten-between-slices", &[test]);
+    pinion_io::planted::assert_caught("overwritten-between-slices", &[test]);
 }

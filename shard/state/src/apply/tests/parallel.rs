@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use pinion_lsm::{Cache, Crew, Engine, KeyRange, Options};
-use pinion_wal::Mono;
-use pinion_wal::disk::Disk;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::seeds::Seeds;
-use pinion_wal::task::{Class, Tasks};
+use pinion_io::Mono;
+use pinion_io::disk::Disk;
+use pinion_io::task::{Class, Tasks};
+use pinion_lsm::{Cache, Crew, Engine, KeyRange, Options, Timestamp};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_testkit::seeds::Seeds;
 
 use super::replica::{Counter, Replica, committed};
 use crate::command::execute::Env;
@@ -23,9 +23,7 @@ use crate::command::tx::Tx;
 use crate::encoding::part::reply_of;
 use crate::limits::{EXEC_LEVEL, OFFLOAD_HELD_BYTES_MAX};
 use crate::reply::OwnedReply;
-use crate::{
-    BatchBuilder, Command, Control, Digest, Key, Kind, REDIS_KEYSPACE, Read, Reply, ReplyError, Timestamp,
-};
+use crate::{BatchBuilder, Command, Control, Digest, Key, Kind, REDIS_KEYSPACE, Read, Reply, ReplyError};
 
 /// A replica on core 0 and two siblings. The seed decides when each core runs and hears of the others.
 struct Cores {
@@ -239,9 +237,9 @@ fn every_degree_of_parallelism_gives_the_same_replies_digest_and_rows() {
 #[test]
 fn planted_bugs_of_parallel_apply_are_caught() {
     for name in ["key-order-ignored", "retired-in-completion-order", "offloaded-items-reversed"] {
-        crate::planted::plant(name);
+        pinion_io::planted::plant(name);
         let caught = (1..=5).any(|seed| std::panic::catch_unwind(|| compare(seed)).is_err());
-        crate::planted::plant("");
+        pinion_io::planted::plant("");
         assert!(caught, "{name}");
     }
 }

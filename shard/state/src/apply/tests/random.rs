@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use pinion_io::disk::Disk;
 use pinion_lsm::Options;
-use pinion_wal::disk::Disk;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::seeds::Seeds;
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_testkit::seeds::Seeds;
+use pinion_wal::{LogIndex, Term};
 
 use super::hash_model::{Fields, KEYS};
 use super::model::Model;
@@ -17,7 +18,7 @@ use crate::encoding::part::{Part, parts, reply_of};
 use crate::reply::OwnedReply;
 use crate::{
     BatchBuilder, BitOp, Command, Committed, Control, Digest, Expire, ExpireWhen, FieldAct, FieldOperation,
-    FieldOverflow, Key, Kind, List, LogIndex, ObjectField, Read, Reply, SetWhen, Term, TypeFilter,
+    FieldOverflow, Key, Kind, List, ObjectField, Read, Reply, SetWhen, TypeFilter,
 };
 
 /// A log, and what a Redis would answer to it.
@@ -451,9 +452,9 @@ fn any_lanes_give_the_replies_of_the_model_and_one_digest() {
 #[test]
 fn planted_bugs_are_caught() {
     for name in ["key-order-ignored", "barrier-ignored", "replay-from-wrong-index"] {
-        crate::planted::plant(name);
+        pinion_io::planted::plant(name);
         let caught = (1..=20).any(|seed| std::panic::catch_unwind(|| run_seed(seed)).is_err());
-        crate::planted::plant("");
+        pinion_io::planted::plant("");
         assert!(caught, "{name}");
     }
 }

@@ -3,17 +3,18 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_lsm::{Cache, Engine, FlushState, Options, TreeId};
-use pinion_wal::Ticks;
-use pinion_wal::disk::Disk;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::task::{Class, Tasks};
+use pinion_io::Ticks;
+use pinion_io::disk::Disk;
+use pinion_io::task::{Class, Tasks};
+use pinion_lsm::{Cache, Engine, FlushState, Options, Timestamp, TreeId};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_wal::{LogIndex, Term};
 
 use crate::members::Level;
 use crate::reply::OwnedReply;
 use crate::{
-    Apply, BatchBuilder, Command, Committed, Control, CoreId, Halt, Kind, Lanes, LogIndex, NodeId, Origin,
-    PendingRead, Read, Reply, ReplyTo, Stamp, Term, Timestamp,
+    Apply, BatchBuilder, Command, Committed, Control, CoreId, Halt, Kind, Lanes, NodeId, Origin, PendingRead,
+    Read, Reply, ReplyTo, Stamp,
 };
 
 pub struct Replica {

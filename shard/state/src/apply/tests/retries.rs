@@ -1,8 +1,10 @@
 //! Identified batches: duplicates, order, attempts, and replays that begin inside an entry.
 
+use pinion_wal::Term;
+
 use super::replica::{Replica, entry};
 use super::*;
-use crate::{BatchBuf, Committed, Identity, Role, Term};
+use crate::{BatchBuf, Committed, Identity, Role};
 
 const REFUSED: OwnedReply = OwnedReply::Plain(Reply::Error(ReplyError::TryAgain));
 const LOST: OwnedReply = OwnedReply::Plain(Reply::Error(ReplyError::ReplyLost));
@@ -176,6 +178,6 @@ fn replies_beyond_the_cache_are_stored_until_they_are_not_needed() {
 fn bugs_in_stored_replies_are_caught() {
     let test = "apply::tests::retries::replies_beyond_the_cache_are_stored_until_they_are_not_needed";
     for bug in ["evicted-replies-dropped", "replies-expire-early", "acknowledged-replies-kept"] {
-        pinion_wal::planted::assert_caught(bug, &[test]);
+        pinion_io::planted::assert_caught(bug, &[test]);
     }
 }

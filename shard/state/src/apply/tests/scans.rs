@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use pinion_lsm::{KeyRange, Options};
-use pinion_wal::disk::Disk;
-use pinion_wal::disk::sim::{Faults, SimDisk};
-use pinion_wal::seeds;
+use pinion_io::disk::Disk;
+use pinion_lsm::{KeyRange, Options, Timestamp};
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_testkit::seeds;
 
 use super::replica::{Replica, committed};
 use crate::command::execute::Env;
@@ -13,7 +13,7 @@ use crate::command::operation::hash::{HDel, HGetAll, HSet};
 use crate::command::operation::{Encode, OperationBuf, Sequence};
 use crate::command::tx::Tx;
 use crate::limits::EXEC_LEVEL;
-use crate::{BatchBuilder, Control, Key, Kind, REDIS_KEYSPACE, Read, Timestamp};
+use crate::{BatchBuilder, Control, Key, Kind, REDIS_KEYSPACE, Read};
 
 /// A replica with small blocks and partitions, so that a scan crosses many of them.
 fn open(cache_bytes: usize) -> Replica {

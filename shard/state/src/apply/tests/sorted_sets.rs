@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use pinion_lsm::{KeyRange, Options};
-use pinion_wal::seeds;
+use pinion_lsm::{KeyRange, Options, Timestamp};
+use pinion_testkit::seeds;
 
 use super::replica::{Replica, committed};
 use crate::command::execute::Env;
@@ -19,7 +19,7 @@ use crate::encoding::key::{element_prefix, prefix_end};
 use crate::encoding::part::{Part, parts};
 use crate::limits::EXEC_LEVEL;
 use crate::reply::OwnedReply;
-use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, Reply, Timestamp};
+use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, Reply};
 
 /// A score and a member.
 type Entry = (i64, Vec<u8>);

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_lsm::{KeyRange, Options};
-use pinion_wal::seeds;
+use pinion_lsm::{KeyRange, Options, Timestamp};
+use pinion_testkit::seeds;
 
 use super::replica::{Replica, committed};
 use crate::command::operation::stream::{
@@ -15,7 +15,7 @@ use crate::command::operation::{Encode, OperationBuf, Sequence};
 use crate::encoding::key::{decode_element, prefix_end};
 use crate::encoding::part::{Part, parts};
 use crate::reply::OwnedReply;
-use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, Read, Reply, Timestamp};
+use crate::{BatchBuilder, Key, Kind, REDIS_KEYSPACE, Read, Reply};
 
 const GROUP: &[u8] = b"g";
 

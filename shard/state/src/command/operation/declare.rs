@@ -18,7 +18,6 @@ macro_rules! operations {
         $(
             $(#[$doc])*
             #[derive(Clone, Copy, Debug)]
-            #[allow(missing_docs, reason = "the comment of the operation describes its arguments")]
             pub struct $name<'a> {
                 $(pub $field: $type,)*
             }

@@ -1,10 +1,13 @@
 //! A MULTI block: operations that run in one transaction context, at one timestamp.
 
+use pinion_io::planted;
+use pinion_lsm::Timestamp;
+
 use super::{Argument, Encode, Operation, Piece, Sequence, Step};
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
 use crate::limits::FETCH_AHEAD_STEPS;
-use crate::{Key, Keyspace, Malformed, Timestamp, planted};
+use crate::{Key, Keyspace, Malformed};
 
 /// EXEC. Replies with a null array if a watched key has changed. Otherwise it runs the steps in
 /// order and replies with an array of their replies. A step that fails does not stop the others.

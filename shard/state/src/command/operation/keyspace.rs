@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 
 #[doc(hidden)]
 pub use super::conditional::Comparison;
+use pinion_io::planted;
+
 use super::hash::{Deadlines, Hash};
 use super::{Argument, Piece, Sequence, conditional, divided};
 use crate::command::execute::bits::combine;
@@ -19,7 +21,6 @@ use crate::limits::{BITOP_BYTES_MAX, FLOAT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::membership::members::Level;
 use crate::{
     BitOp, Command, Expire, Key, KeyType, Keyspace, List, Malformed, Read, Reply, ReplyError, SetWhen,
-    planted,
 };
 
 operations! {

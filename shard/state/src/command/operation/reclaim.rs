@@ -2,10 +2,12 @@
 //!
 //! A group's leader finds such rows in the background and logs this operation.
 
+use pinion_lsm::Timestamp;
+
 use super::Sequence;
+use crate::Key;
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
-use crate::{Key, Timestamp};
 
 operations! {
     family 2;

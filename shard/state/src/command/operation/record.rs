@@ -4,12 +4,13 @@
 //! metadata row. So flushes, key counts, expiry and the garbage collector do not see them, and hand-overs and
 //! backups treat them like all rows.
 
+use pinion_lsm::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Argument, Operation, Piece, Sequence};
 use crate::command::tx::{Done, Stop, Tx};
 use crate::encoding::part::Part;
-use crate::{Key, Keyspace, Malformed, ReplyError, SYSTEM_DATABASE, Timestamp};
+use crate::{Key, Keyspace, Malformed, ReplyError, SYSTEM_DATABASE};
 
 /// No command has this timestamp, so no transaction takes the generation for its own new one.
 const GENERATION: Timestamp = Timestamp(1);

@@ -3,6 +3,8 @@
 //! The leader's gate sees each of them first. It answers `Lock`, `Renew` and `Outcome` itself, and
 //! refuses the others unless the transaction still holds its locks.
 
+use pinion_lsm::Timestamp;
+
 use super::{Argument, Operation, Piece, Sequence, take_array};
 use crate::command::tx::effects::Effects;
 use crate::command::tx::{Done, Tx};
@@ -11,7 +13,7 @@ use crate::encoding::part::Part;
 use crate::limits::PIN_LEASE_MS_MAX;
 use crate::replicated::DatabaseMap;
 use crate::replicated::records::{Standing, TransactionId, Update, group_id};
-use crate::{Key, Malformed, OwnedReply, Reply, ReplyError, Timestamp};
+use crate::{Key, Malformed, OwnedReply, Reply, ReplyError};
 
 operations! {
     family 13;

@@ -11,7 +11,7 @@
 //! | memory | one bit a number, so 16 MiB (32 when one string is very short), for one read of a core at a time, and for one logged MULTI block of each group |
 //! | time in a turn | rows are computed in slices, between which others get their turn |
 
-use pinion_wal::task::Spawner;
+use pinion_io::task::Spawner;
 
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;

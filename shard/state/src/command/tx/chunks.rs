@@ -7,13 +7,14 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::task::Poll;
 
+use pinion_io::planted;
+use pinion_io::task::yield_now;
 use pinion_lsm::{Cursor, Snapshot};
-use pinion_wal::task::yield_now;
 
 use super::{Context, Done, Source, Tx};
 use crate::command::operation::Program;
 use crate::limits::{ExecLimits, REPLY_CHUNK_BYTES};
-use crate::{BoxFuture, Read, planted};
+use crate::{BoxFuture, Read};
 
 /// The cursor of a scan. The scan opens another one if a suspension has dropped it.
 pub(super) type CursorSlot = Cell<Option<Box<Cursor>>>;

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use pinion_lsm::OwnedCell;
+use pinion_lsm::{OwnedCell, Timestamp};
+use pinion_wal::GroupId;
 
 use super::{Class, Done, Event, Link, Locks, Source, Tx};
 use crate::encoding::key::is_element;
@@ -14,7 +15,7 @@ use crate::encoding::row::RowError;
 use crate::operation::transaction::RowName;
 use crate::operation::{Argument, Piece, Sequence};
 use crate::replicated::records::{TransactionId, Update};
-use crate::{GroupId, Key, Malformed, ReplyError, RowKind, SYSTEM_KEYSPACE, Timestamp, decode_row};
+use crate::{Key, Malformed, ReplyError, RowKind, SYSTEM_KEYSPACE, decode_row};
 
 /// The size of a chunk of prepared effects. Only the last chunk is shorter.
 const CHUNK_BYTES: usize = 1 << 20;

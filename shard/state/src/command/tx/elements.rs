@@ -6,14 +6,14 @@
 use std::ops::Bound;
 use std::rc::Rc;
 
-use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row, Tree};
+use pinion_lsm::{Cursor, KeyRange, OwnedCell, Row, Timestamp, Tree};
 
 use super::chunks::CursorSlot;
 use super::pages::Pages;
 use super::{Done, Interrupt, Source, Tx};
+use crate::Key;
 use crate::encoding::key::{RowKey, element_prefix, prefix_end};
 use crate::limits::{FIELD_BYTES_MAX, REPLY_CHUNK_BYTES, TX_PACE_ROW_BYTES, TX_STACK_SCAN_BYTES_MAX};
-use crate::{Key, Timestamp};
 
 /// The element rows of one generation of a key.
 #[derive(Clone)]

@@ -6,13 +6,15 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use pinion_wal::GroupId;
+
 use super::Link;
 use crate::command::execute::Footprint as Touched;
 use crate::encoding::key::{PREFIX_BYTES, SUFFIX_BYTES};
 use crate::limits::LOCKED_KEYS_MAX;
 use crate::membership::members::Level;
 use crate::operation::{Operation, Piece};
-use crate::{Command, GroupId, Key, Keyspace, RowKind, ScanPosition};
+use crate::{Command, Key, Keyspace, RowKind, ScanPosition};
 
 #[derive(Clone, Debug)]
 struct Named {

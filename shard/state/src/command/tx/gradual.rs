@@ -5,7 +5,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use pinion_wal::task::{Class, Spawner};
+use pinion_io::task::{Class, Spawner};
 
 use super::Tx;
 

@@ -1,10 +1,13 @@
 //! Runs the jobs of a [session](crate::transaction::Session) on one [`Tx`] over remote rows.
 
+use pinion_lsm::Timestamp;
+use pinion_wal::GroupId;
+
 use super::footprint::for_each_key;
 use super::{Context, Done, Interrupt, Remote, Removed, Reservation, Source, Stop, Tx};
 use crate::limits::{FETCH_AHEAD_ROWS, TX_PACE_ROWS};
 use crate::operation::{Operation, Program};
-use crate::{GroupId, Keyspace, ReplyError, RowKind, Timestamp};
+use crate::{Keyspace, ReplyError, RowKind};
 
 /// Why a session cannot go on with a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +105,7 @@ impl Tx {
     #[inline]
     pub fn has_unfetched_keys(&self) -> bool {
         matches!(&self.source, Source::Remote(remote) if remote.has_unfetched_keys)
-            && !crate::planted::is("block-fetches-singly")
+            && !pinion_io::planted::is("block-fetches-singly")
     }
 
     /// Fetches the metadata rows that some steps will read, side by side.

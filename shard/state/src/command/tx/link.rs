@@ -11,9 +11,11 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use pinion_wal::Mono;
-use pinion_wal::collect::CollectTree as _;
-use pinion_wal::task::{Class, Spawner};
+use pinion_io::Mono;
+use pinion_io::collect::CollectTree as _;
+use pinion_io::task::{Class, Spawner};
+use pinion_lsm::Timestamp;
+use pinion_wal::GroupId;
 use rustc_hash::FxHashMap;
 
 use super::LocalGroups;
@@ -23,7 +25,7 @@ use crate::membership::members::Level;
 use crate::operation::transaction::{Decoded, Forget, Outcome, Renew, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::replicated::records::TransactionId;
-use crate::{GroupId, NodeId, Now, OwnedReply, Reply, ReplyError, Slot, Timestamp};
+use crate::{NodeId, Now, OwnedReply, Reply, ReplyError, Slot};
 
 /// An operation for the leader of a group. One that writes is a record of a transaction, and needs a
 /// batch of its own in the [`RECORD_KEYSPACE`](crate::encoding::key::RECORD_KEYSPACE). No request may

@@ -5,7 +5,8 @@
 
 use std::rc::{Rc, Weak};
 
-use pinion_lsm::{Cell, Cursor, Get, Hint, KeyRange, Tree};
+use pinion_lsm::{Cell, Cursor, Get, Hint, KeyRange, Timestamp, Tree};
+use pinion_wal::GroupId;
 
 use super::remote::as_fetched;
 use super::rows::{Stored, Version};
@@ -14,7 +15,6 @@ use crate::limits::{ExecLimits, PREFETCH_COMMANDS};
 use crate::operation::Operation;
 use crate::replicated::records::TransactionId;
 use crate::replicated::{DatabaseMap, FlushMarks, State};
-use crate::{GroupId, Timestamp};
 
 /// A longer cell is fetched, so that the session caches it instead of copying it at every read.
 const COPIED_BYTES_MAX: usize = 16 << 10;

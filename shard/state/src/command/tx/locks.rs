@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pinion_wal::GroupId;
 use rustc_hash::FxHashMap;
 
 use super::footprint::for_each_key;
@@ -11,7 +12,7 @@ use crate::encoding::part::{Part, parts};
 use crate::limits::{FETCH_AHEAD_ROWS, LOCKED_KEYS_MAX};
 use crate::operation::transaction::{Grant, Lock, Preempt, YieldingLock};
 use crate::operation::{Operation, Sequence};
-use crate::{GroupId, Keyspace, OwnedReply, ReplyError, ScanPosition};
+use crate::{Keyspace, OwnedReply, ReplyError, ScanPosition};
 
 /// The locks that a session holds.
 #[derive(Default)]

@@ -127,7 +127,7 @@ impl<I: Send + 'static> Backlog<I> {
         step: impl Step<S, I>,
     ) -> Done<isize> {
         let (mut items, bytes) = (std::mem::take(&mut *self.items), std::mem::take(&mut self.bytes));
-        if crate::planted::is("offloaded-items-reversed") {
+        if pinion_io::planted::is("offloaded-items-reversed") {
             items.reverse();
         }
         let growth = tx.fold(bytes >= self.heavy_bytes, state, items.into_iter(), step).await;

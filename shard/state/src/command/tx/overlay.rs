@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use pinion_io::task::Spawner;
 use pinion_lsm::Tree;
-use pinion_wal::task::Spawner;
 
 use super::effects::PackedRows;
 use super::gradual::{STEP_ITEMS, release};
@@ -173,7 +173,7 @@ impl Overlay {
 
     /// Undoes every change since the savepoint.
     pub(super) fn roll_back(&mut self) {
-        if let Some(savepoint) = self.savepoint.take().filter(|_| !crate::planted::is("undo-missing")) {
+        if let Some(savepoint) = self.savepoint.take().filter(|_| !pinion_io::planted::is("undo-missing")) {
             self.restore(savepoint);
         }
     }
@@ -280,7 +280,7 @@ mod tests {
     #[cfg(debug_assertions)]
     fn a_missing_undo_is_caught() {
         let test = "command::tx::overlay::tests::rollbacks_restore_the_rows_at_the_start_of_a_command_or_job";
-        pinion_wal::planted::assert_caught("undo-missing", &[test]);
+        pinion_io::planted::assert_caught("undo-missing", &[test]);
     }
 
     fn change(rng: &mut fastrand::Rng, overlay: &mut Overlay, model: &mut BTreeMap<Vec<u8>, Write>) {

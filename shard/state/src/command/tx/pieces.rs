@@ -13,9 +13,11 @@
 
 use std::ops::Range;
 
+use pinion_io::planted;
+
 use super::{Done, Elements, Tx};
+use crate::Key;
 use crate::encoding::row::{HEAD_BYTES_MAX, Row, RowError};
-use crate::{Key, planted};
 
 /// The size of the pieces of a string that has up to [`SHORT_BYTES_MAX`] when it is divided, and of any other.
 const PIECE_BYTES: [usize; 2] = [512, 2048];

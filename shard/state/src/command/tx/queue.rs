@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_wal::task::Signal;
+use pinion_io::task::Signal;
 
 #[derive(Default)]
 struct Place {

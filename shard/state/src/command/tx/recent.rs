@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use pinion_io::planted;
 use rustc_hash::FxHashMap;
 
 use super::remote::position;
 use crate::encoding::key::is_element;
 use crate::limits::FETCH_AHEAD_BYTES;
-use crate::planted;
 
 pub(super) const CELL_BYTES_MAX: usize = 16 << 10;
 const NAME_BYTES_MAX: usize = 256;

@@ -5,7 +5,8 @@
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
-use pinion_lsm::{Cell, OwnedCell};
+use pinion_lsm::{Cell, OwnedCell, Timestamp};
+use pinion_wal::GroupId;
 use rustc_hash::FxHashMap;
 
 use super::rows::{Stored, Version};
@@ -20,10 +21,7 @@ use crate::operation::transaction::{Fetch, Release, RowName};
 use crate::operation::{Argument, Encode, OperationBuf, Sequence};
 use crate::replicated::records::TransactionId;
 use crate::replicated::{DatabaseMap, FlushMarks};
-use crate::{
-    GroupId, Key, Keyspace, Malformed, OwnedReply, Reply, ReplyError, Row, RowKey, RowKind, ScanPosition,
-    Timestamp,
-};
+use crate::{Key, Keyspace, Malformed, OwnedReply, Reply, ReplyError, Row, RowKey, RowKind, ScanPosition};
 
 /// The rows in one `Fetch`. A leader reads them one after the other, and several requests side by side.
 const ROWS_PER_FETCH: usize = 16;

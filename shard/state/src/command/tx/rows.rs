@@ -3,13 +3,13 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use pinion_lsm::{Cell, Get, OwnedCell, Probe, ReadError, Tree};
-use pinion_wal::task::{Class, Join};
+use pinion_io::task::{Class, Join};
+use pinion_lsm::{Cell, Get, OwnedCell, Probe, ReadError, Timestamp, Tree};
 
 use super::{Done, Interrupt, Pieces, Reservation, Source, Tx};
 use crate::encoding::row::{DEADLINE_BYTES, HEAD_BYTES_MAX, Row};
 use crate::limits::{FETCH_AHEAD_ROWS, READ_ROWS_IN_FLIGHT, READ_TASK_BYTES_MAX};
-use crate::{Key, Keyspace, RowKey, RowKind, Timestamp};
+use crate::{Key, Keyspace, RowKey, RowKind};
 
 /// The newest version of a row, if there is one.
 pub(super) type Version = Option<Stored>;

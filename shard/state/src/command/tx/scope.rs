@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 
-use pinion_wal::collect::CollectTree as _;
+use pinion_io::collect::CollectTree as _;
+use pinion_wal::GroupId;
 
 use super::remote::position;
 use super::{Link, Remote, Source, Tx};
-use crate::{GroupId, Slot};
+use crate::Slot;
 
 /// The slots that a command on a whole database covers. A group is in the scope if its first slot is.
 #[derive(Clone, Debug)]

@@ -23,7 +23,6 @@ const PACKED_NODE: u64 = 2;
 
 /// A part of a collection.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[allow(missing_docs, reason = "the comment of a variant describes its fields")]
 pub enum Item<'a> {
     /// The next element of a list, or a member of a set.
     Element(&'a [u8]),

@@ -1,8 +1,8 @@
 //! Rounds that back the cluster up as `pinionctl backup` does, and restore it on a new node.
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_shard::Timestamp;
-use pinion_shard::snapshot::{Cut, Page, Refusal};
+use pinion_lsm::Timestamp;
+use pinion_protocol::resp::reply::Value;
+use pinion_state::snapshot::{Cut, Page, Refusal};
 
 use super::{Facts, audit, insist};
 use crate::mixed::client::{Client, Outcome, World};

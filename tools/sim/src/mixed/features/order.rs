@@ -1,6 +1,6 @@
 //! Rounds in which one client waits for, or watches, what another one writes.
 
-use pinion_command::protocol::resp::reply::Value;
+use pinion_protocol::resp::reply::Value;
 
 use crate::mixed::client::{Client, Outcome, Stop, World};
 

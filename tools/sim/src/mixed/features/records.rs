@@ -1,9 +1,9 @@
 //! Rounds with the optimistic transactions that gateways send as `PINION RECORDS`.
 
-use pinion_command::protocol::resp::reply::Value;
-use pinion_shard::Key;
-use pinion_shard::operation::record::{self, Range, ReadRecords, Record, Step, WriteRecords};
-use pinion_shard::operation::{Encode as _, Sequence};
+use pinion_protocol::resp::reply::Value;
+use pinion_state::Key;
+use pinion_state::operation::record::{self, Range, ReadRecords, Record, Step, WriteRecords};
+use pinion_state::operation::{Encode as _, Sequence};
 
 use crate::mixed::client::{Client, Outcome, World};
 

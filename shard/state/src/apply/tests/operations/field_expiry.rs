@@ -68,7 +68,7 @@ fn check(replica: &mut Replica, key: Key<'_>, now: u64, fields: &Fields, expiry:
 
 #[test]
 fn field_deadlines_match_a_model_across_flushes_and_reopening() {
-    let seed = pinion_wal::seeds::seed(1);
+    let seed = pinion_testkit::seeds::seed(1);
     println!("seed {seed}");
     let (mut rng, mut replica) = (fastrand::Rng::with_seed(seed), Replica::open(4));
     let (mut model, mut expiry, mut now, mut keys) = (Fields::new(), None, 1_000, [&b"h"[..], b"g"]);
@@ -210,7 +210,7 @@ fn long_fields_expire_and_leave_no_rows() {
     assert_eq!(replica.operate(300, 60, &HIncrBy { key, field: &names[1], delta: 1 }.encode()), int(1));
     model.insert(names[1].clone(), (1, None));
     check(&mut replica, key, 60, &model, None);
-    let mut cursor = replica.apply.tree().cursor(Default::default(), crate::Timestamp::MAX);
+    let mut cursor = replica.apply.tree().cursor(Default::default(), pinion_lsm::Timestamp::MAX);
     let rows = replica.finish(async move {
         let mut rows = 0;
         while cursor.next().await.expect("the disk is sound").is_some() {

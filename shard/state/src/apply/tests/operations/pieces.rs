@@ -112,7 +112,7 @@ fn many_long_reads_wait_for_memory() {
         replica
             .apply
             .spawner()
-            .spawn_join(pinion_wal::task::Class::Client, replica.begin_read(&get(b"k"), 10, 0).unwrap_err())
+            .spawn_join(pinion_io::task::Class::Client, replica.begin_read(&get(b"k"), 10, 0).unwrap_err())
     };
     for read in Vec::from_iter((0..40).map(begin)) {
         assert!(matches!(replica.finish(read), Ok(OwnedReply::Bulk(value)) if value.len() == 1 << 20));
@@ -133,7 +133,7 @@ fn a_write_across_two_pieces_changes_both() {
 #[cfg(debug_assertions)]
 fn bugs_with_pieces_are_caught() {
     let test = "apply::tests::operations::pieces::many_long_reads_wait_for_memory";
-    pinion_wal::planted::assert_caught("large-reads-not-queued", &[test]);
+    pinion_io::planted::assert_caught("large-reads-not-queued", &[test]);
     let test = "apply::tests::operations::pieces::a_write_across_two_pieces_changes_both";
-    pinion_wal::planted::assert_caught("changed-piece-forgotten", &[test]);
+    pinion_io::planted::assert_caught("changed-piece-forgotten", &[test]);
 }

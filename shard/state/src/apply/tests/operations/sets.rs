@@ -60,7 +60,7 @@ fn check(replica: &mut Replica, key: Key<'_>, expected: &Members) {
 
 #[test]
 fn sets_match_a_model_across_flushes_and_reopening() {
-    let seed = pinion_wal::seeds::seed(1);
+    let seed = pinion_testkit::seeds::seed(1);
     println!("seed {seed}");
     let (mut rng, mut replica) = (fastrand::Rng::with_seed(seed), Replica::open(4));
     let mut model = [const { Members::new() }; 3];

@@ -177,8 +177,9 @@ impl Deadlines {
 
 #[cfg(test)]
 mod tests {
+    use pinion_lsm::Timestamp;
+
     use super::*;
-    use crate::Timestamp;
 
     /// Tables contain these bytes, so they must never change.
     #[test]

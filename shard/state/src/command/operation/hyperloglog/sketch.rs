@@ -276,7 +276,7 @@ mod tests {
     /// Whatever SET has stored, an operation fails or agrees with plain registers.
     #[test]
     fn damaged_sketches_fail_or_behave_like_their_registers() {
-        let mut rng = fastrand::Rng::with_seed(pinion_wal::seeds::seed(1));
+        let mut rng = fastrand::Rng::with_seed(pinion_testkit::seeds::seed(1));
         let mut outcomes = [0; 2];
         for _ in 0..400 {
             let mut sound = Sketch::empty();

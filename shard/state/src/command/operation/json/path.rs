@@ -17,7 +17,6 @@ use crate::command::operation::{Argument, Piece};
 use crate::command::tx::{Done, Stop};
 
 /// The tags of the code. Logs contain them.
-#[expect(missing_docs, reason = "the table of the parent module describes them")]
 pub mod code {
     pub const END: u8 = 0;
     pub const CHILD: u8 = 1;

@@ -11,9 +11,10 @@
 //!
 //! The constants below decide which rows a command writes. Changing one needs a new exec level.
 
+use pinion_lsm::Timestamp;
+
 use super::End;
 use super::chunk::{Chunk, put_varint, take_varint};
-use crate::Timestamp;
 use crate::command::tx::{Done, Elements, Tx};
 use crate::encoding::row::RowError;
 

@@ -103,7 +103,7 @@ pub(super) async fn reply(tx: &mut Tx, key: Key<'_>, describes: bool) -> Done {
     let mut sum = 0;
     for piece in bytes.chunks(64 << 10) {
         tx.pace_bytes(piece.len()).await?;
-        sum = rdb::crc64(sum, piece);
+        sum = crate::rdb::crc64(sum, piece);
     }
     bytes.extend_from_slice(&sum.to_le_bytes());
     tx.reply(Part::Array(1))?;

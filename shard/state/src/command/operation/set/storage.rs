@@ -242,7 +242,7 @@ impl<'k> Set<'k> {
         }
         let member = self.nth(tx, rank).await?;
         match &mut self.body {
-            Body::Large(_) if crate::planted::is("popped-member-stays") => {}
+            Body::Large(_) if pinion_io::planted::is("popped-member-stays") => {}
             Body::Large(large) => remove_ranked(large, tx, &Name::of(&member), rank).await?,
             _ => _ = self.remove(tx, &member).await?,
         }

@@ -71,7 +71,7 @@ impl XReadGroup<'_> {
             group.consumer(tx, consumer).await?.active_ms = Some(pending.delivered_ms);
         }
         while let Some(entry) = next {
-            if len == 0 || !crate::planted::is("entry-delivered-twice") {
+            if len == 0 || !pinion_io::planted::is("entry-delivered-twice") {
                 group.advance(tx, stream, entry.id);
             }
             reply_entry(tx, stream, entry).await?;

@@ -1,0 +1,162 @@
+//! What the nodes of a cluster tell each other, and over which connections.
+//!
+//! Every core connects to each other node, to the core there that has the same groups: on that connection it sends [frames] of
+//! its groups, and requests of clients whose group is led there; replies come back on it. What the other core has to say by
+//! itself it says on the connection that it made. Connections are bytes for this module, as those of clients are for the core: it
+//! runs in the simulator like everything else.
+//!
+//! | file | what |
+//! |---|---|
+//! | `packet` | the bytes on a connection |
+//! | `card` | who a node says it is, and whether it belongs here |
+//! | `links` | connections: made, greeted, watched, made again |
+//! | `breaker` | when nothing is forwarded to a leader whose connections keep ending |
+//! | `leaders` | which node leads which group, as the cores of this one tell one another |
+//!
+//! [frames]: pinion_shard::consensus::peer::Frame
+
+pub mod breaker;
+pub mod leaders;
+pub mod links;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use leaders::Leaders;
+use pinion_config::Announce;
+use pinion_protocol::card::Card;
+use pinion_state::CoreId;
+use pinion_state::limits::{CORES_MAX, NODES_MAX};
+
+/// What a core is told of the cluster that its node belongs to.
+#[derive(Clone, Debug)]
+pub struct Neighbours {
+    /// What this node says of itself.
+    pub card: Card,
+    /// Where others are: their cores listen at this port and those behind it. Those that join later say so themselves.
+    /// Those with a host name are in [`Card::named_nodes`].
+    pub addresses: Vec<SocketAddr>,
+    /// The port on which this node accepts TLS clients. The card may announce another.
+    pub tls_port: Option<u16>,
+    /// Who leads which group; the same on all cores of a node.
+    pub leaders: Arc<Leaders>,
+    /// Bytes that all nodes together may leave untaken on the connections that a core makes to them.
+    pub unsent_bytes_max: usize,
+    /// So many bytes of entries and requests stand before a heartbeat at most, beside those that the kernel has; 1 at least.
+    pub ahead_bytes_max: usize,
+}
+
+/// [`Neighbours::ahead_bytes_max`] of a server: 8 ms at 1 Gbit/s.
+const AHEAD_BYTES_MAX: usize = 1 << 20;
+/// [`Neighbours::unsent_bytes_max`], unless the memory says otherwise.
+const UNSENT_BYTES_MAX: usize = 64 << 20;
+/// Other nodes that a core may know at a time: those in its configuration, and those that came later. Nothing is allocated for
+/// nodes that it does not know.
+pub const PLACES_MAX: usize = 2 * NODES_MAX;
+
+impl Neighbours {
+    /// The neighbours of a node that says `card` of itself.
+    #[must_use]
+    pub fn new(card: Card) -> Self {
+        let own = card.endpoint().address();
+        let addresses = card.nodes.iter().copied().filter(|address| Some(*address) != own).collect();
+        let leaders = Arc::new(Leaders::new(card.groups as usize));
+        Self {
+            tls_port: card.client_tls_port,
+            card,
+            addresses,
+            leaders,
+            unsent_bytes_max: UNSENT_BYTES_MAX,
+            ahead_bytes_max: AHEAD_BYTES_MAX,
+        }
+    }
+
+    /// Makes the other nodes send clients to the announced host name and ports.
+    #[must_use]
+    pub fn announcing(mut self, announce: Option<&Announce>) -> Self {
+        if let Some(Announce { host_name, port, tls_port, .. }) = announce {
+            self.card.client_host_name.clone_from(host_name);
+            self.card.client_port = port.unwrap_or(self.card.client_port);
+            self.card.client_tls_port = self.tls_port.map(|own| tls_port.unwrap_or(own));
+        }
+        self
+    }
+
+    /// How many other nodes the configuration lists.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.addresses.len() + self.card.named_nodes.len() - usize::from(self.card.host_name.is_some())
+    }
+}
+
+/// Bits of a [`CoreId`] that name a core of this node.
+const CORE_BITS: u32 = 8;
+
+const _: () = assert!(CORES_MAX as u32 == 1 << CORE_BITS);
+
+/// The names of a node's guests. A guest is a core of another node that is connected to one of this node.
+///
+/// It is named like a core, and replies find it by that name. The ids above those of the cores are dealt to the
+/// cores in turn, so a node has 65,280 names however many cores it has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GuestNames {
+    cores: u16,
+}
+
+impl GuestNames {
+    pub(crate) fn new(cores: u16) -> Self {
+        Self { cores: cores.max(1) }
+    }
+
+    /// How many names each core has.
+    pub(crate) const fn per_core(self) -> u16 {
+        (u16::MAX - CORES_MAX + 1) / self.cores
+    }
+
+    /// The name of a guest of `core`. `number` is below [`GuestNames::per_core`].
+    pub(crate) const fn name(self, core: CoreId, number: u16) -> CoreId {
+        CoreId(CORES_MAX + number * self.cores + core.0)
+    }
+
+    /// The core that a guest is connected to.
+    pub(crate) const fn host_of(self, guest: CoreId) -> CoreId {
+        CoreId((guest.0 - CORES_MAX) % self.cores)
+    }
+}
+
+/// The name of a guest on a node with [`CORES_MAX`] cores: the low bits are the core that it is connected to, the others
+/// its number there, from 1 on.
+#[must_use]
+pub const fn guest(core: CoreId, number: u8) -> CoreId {
+    CoreId(core.0 | (number as u16) << CORE_BITS)
+}
+
+/// Whether this is a guest, and no core of this node.
+#[must_use]
+pub const fn is_guest(core: CoreId) -> bool {
+    core.0 >> CORE_BITS > 0
+}
+
+/// The core that a guest is connected to, on a node with [`CORES_MAX`] cores.
+#[must_use]
+pub const fn host_of(guest: CoreId) -> CoreId {
+    CoreId(guest.0 & (CORES_MAX - 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn guest_names_are_distinct_and_lead_back_to_their_core() {
+        for cores in [1, 3, 48, CORES_MAX] {
+            let (names, mut seen) = (GuestNames::new(cores), std::collections::BTreeSet::new());
+            for core in (0..cores).map(CoreId) {
+                for name in (0..names.per_core()).map(|number| names.name(core, number)) {
+                    assert!(is_guest(name) && names.host_of(name) == core && seen.insert(name));
+                }
+            }
+            assert_eq!(seen.len(), 65_280);
+        }
+    }
+}

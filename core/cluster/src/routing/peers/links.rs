@@ -1,0 +1,761 @@
+//! The connections of a core to the other nodes: made, greeted, watched, and made again when they end.
+//!
+//! To each other node there is one connection that this core makes, its *link*; what it says by itself leaves there. From each
+//! there comes one that the other core made, of a *guest*; on that only requests are answered. Whoever has said nothing for a
+//! while is taken for dead: the connection is cut, and all that was owed on it with it.
+//!
+//! | invariant | why |
+//! |---|---|
+//! | nothing of a node is handed on before it has shown a card that fits | M8 |
+//! | a node accepts links only at its own endpoint | a stale DNS record or a second address must not replace a good link |
+//! | no frame names another sender than the node of its connection | else one broken node could vote and acknowledge for all |
+//! | a reply leaves on the connection of its request, or not at all | who asked learns with the end of the connection that no reply comes |
+//! | what a slow node has not taken is bounded, and delays nobody else | each connection has its own queue and limit |
+//! | no heartbeat waits for a snapshot or a long entry | these leave in pieces (`stream`) |
+
+mod bus;
+mod claims;
+mod discovery;
+mod greeting;
+mod levels;
+mod starts;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+pub use bus::BusPeer;
+use bus::BusUse;
+use bytes::Bytes;
+use discovery::Lookup;
+use pinion_io::Mono;
+use pinion_io::collect::CollectTree as _;
+use pinion_protocol::card::{Card, Change, PROTOCOL_OF_PARTS};
+use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::packet::{self, BODY_BYTES_MAX, Broken, GREETING_BYTES_MAX, Kind};
+use pinion_runtime::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_runtime::{ConnId, Event, Inbox, Outbox};
+use pinion_shard::consensus::peer::{Frame, Urgency};
+use pinion_state::limits::MEMBERS_MAX;
+use pinion_state::members::{Level, Members};
+use pinion_state::{CoreId, NodeId};
+use stream::Stream;
+
+use super::{AHEAD_BYTES_MAX, GuestNames, PLACES_MAX};
+
+/// Connections are looked at so often, in milliseconds.
+const LOOK_MS: u64 = 100;
+/// A core that asks something says so often that it is there, in milliseconds.
+const PING_MS: u64 = 500;
+/// Who has said nothing for so long is taken for dead, in milliseconds.
+const SILENCE_MS_MAX: u64 = 2_000;
+/// The same for who owes answers and has lost a leadership,
+const DEPOSED_SILENCE_MS_MAX: u64 = 750;
+/// if it has not answered a ping for so many milliseconds either.
+const DEPOSED_PONG_MS_MAX: u64 = 300;
+/// A node that cannot be reached is tried again after so many milliseconds.
+const AGAIN_MS: u64 = 200;
+/// A node that others told of, and that has not shown itself to be a member, is forgotten after so many milliseconds.
+const STRANGE_MS_MAX: u64 = 60_000;
+/// Connections from other nodes, at most, for every [`MEMBERS_MAX`] nodes that this core knows.
+const GUESTS_MAX: usize = 250;
+/// So many names of guests stay free, so that none is used again at once.
+const SPARE_NAMES: usize = 5;
+
+/// What came from other nodes, or of them.
+#[derive(Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "most are frames: a box would cost each an allocation")]
+pub enum News {
+    /// A frame for groups, and its bytes.
+    Frame(Frame, Bytes),
+    /// Requests for groups that this node leads: the body of the packet.
+    Requests(CoreId, Bytes),
+    /// Replies to requests that were sent to a node, by its place: the body of the packet.
+    Replies(usize, Bytes),
+    /// One more node can be asked from now on.
+    Up,
+    /// The connection to a node has ended: what it owes does not come any more.
+    Lost(usize),
+    /// A guest that could send requests has disconnected.
+    Left(CoreId),
+    /// Members are at these addresses.
+    Met(Vec<SocketAddr>),
+    /// Members have these host names and ports.
+    MetNames(Vec<Endpoint>),
+    /// A node that is no member wants them changed: [`Links::answer_change`] tells how that stands.
+    Change(CoreId, u64, Level, Change),
+    /// Another node knows that this level is in force.
+    Level(Level),
+    /// A packet of the pub/sub bus.
+    Bus(BusPeer, Bytes),
+}
+
+#[derive(Debug)]
+enum State {
+    /// To be connected to from then on.
+    Down(Mono),
+    /// Since then.
+    Dialing(Mono),
+    /// It was told who we are.
+    Greeting(Stream),
+    /// The next ping leaves then.
+    Up(Stream, Mono),
+}
+
+/// Another node, and the connection that this core makes to it.
+#[derive(Debug)]
+struct Peer {
+    /// Of its first core.
+    address: Endpoint,
+    /// What it said of itself last.
+    card: Option<Card>,
+    state: State,
+    /// Whether the core with the same number could not be reached: then the first one is tried, which is always there. The node may
+    /// have come back on fewer cores.
+    missed: bool,
+    /// What people were told of it last.
+    told: String,
+    /// How it is known.
+    known: Known,
+    /// The member that was at this address before this node started.
+    remembered: Option<u64>,
+    /// The progress of this core's log that was last sent on the link.
+    reported_blocks: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Known {
+    /// This node was told of it at its start.
+    Configured,
+    /// Others told of it, or it has connected to this one, at this time.
+    Learned(Mono),
+    /// It is a member no more, and its place is free.
+    Gone,
+}
+
+impl Peer {
+    fn new(address: Endpoint, known: Known) -> Self {
+        let (state, told) = (State::Down(Mono(0)), String::new());
+        Self { address, card: None, state, missed: false, told, known, remembered: None, reported_blocks: 0 }
+    }
+
+    /// Where the core that has the groups of `core` listens, or the first one.
+    fn address_for(&self, core: CoreId) -> Endpoint {
+        let same = self.card.as_ref().map_or(core.0, |card| core.0 % card.cores.max(1));
+        let ahead = if self.missed { 0 } else { same };
+        self.address.with_port(self.address.port().saturating_add(ahead))
+    }
+
+    const fn stream(&mut self) -> Option<&mut Stream> {
+        match &mut self.state {
+            State::Greeting(stream) | State::Up(stream, _) => Some(stream),
+            State::Down(_) | State::Dialing(_) => None,
+        }
+    }
+}
+
+/// A connection that another core made.
+#[derive(Debug)]
+struct Guest {
+    stream: Stream,
+    /// Under which name it asks.
+    name: CoreId,
+    /// The node and its core, once it has said so.
+    from: Option<(u64, u16)>,
+    /// When it was last told that this core is there.
+    answered_at: Mono,
+    bus: BusUse,
+    /// Its node and the start in its hello, until they are noted.
+    start: Option<(u64, starts::Start)>,
+}
+
+impl Guest {
+    /// Tells it that this core is there.
+    fn pong(&mut self) {
+        self.answered_at = self.stream.heard_at;
+        packet::put(&mut self.stream.out, Kind::Pong, |_| ());
+    }
+}
+
+/// Whose connection it is.
+#[derive(Clone, Copy)]
+enum Whose {
+    Peer(usize),
+    Guest(usize),
+}
+
+/// See the module page.
+#[derive(Debug)]
+pub struct Links {
+    own: Card,
+    /// The replication factor in force, if it is no longer that of the first start.
+    pub(crate) changed_factor: Option<u8>,
+    /// The level in force that the guests were told of.
+    announced: Level,
+    peers: Vec<Peer>,
+    guests: Vec<Guest>,
+    /// Numbers are used again only after all others.
+    last_number: u16,
+    lookup: Lookup,
+    starts: starts::Starts,
+    claims: claims::Claims,
+    next_look: Mono,
+    /// Bytes that all nodes together have not taken, at most: beyond its part of them, frames for one are dropped and requests refused.
+    unsent_bytes_max: usize,
+    ahead_bytes_max: usize,
+    /// What people are to be told.
+    told: Vec<String>,
+    stopped: bool,
+}
+
+impl Links {
+    /// Connections to the nodes at `addresses` and to the named nodes in `own`, which is this core's card.
+    #[must_use]
+    pub fn new(own: Card, addresses: &[SocketAddr], unsent_bytes_max: usize) -> Self {
+        let others =
+            Endpoint::join(addresses, &own.named_nodes).into_iter().filter(|node| *node != own.endpoint());
+        Self {
+            peers: others.map(|address| Peer::new(address, Known::Configured)).collect(),
+            own,
+            changed_factor: None,
+            announced: Level(0),
+            guests: Vec::new(),
+            last_number: 0,
+            lookup: Lookup::default(),
+            starts: starts::Starts::default(),
+            claims: claims::Claims::default(),
+            next_look: Mono(0),
+            unsent_bytes_max,
+            ahead_bytes_max: AHEAD_BYTES_MAX,
+            told: Vec::new(),
+            stopped: false,
+        }
+    }
+
+    /// The same with another [limit](super::Neighbours::ahead_bytes_max) of what stands before a heartbeat.
+    #[must_use]
+    pub fn holding_back_from(self, ahead_bytes_max: usize) -> Self {
+        Self { ahead_bytes_max, ..self }
+    }
+
+    /// The other members' cards, as far as they are known, by their places.
+    pub fn cards(&self) -> impl Iterator<Item = Option<&Card>> {
+        (0..self.peers.len()).map(|place| self.card_at(place))
+    }
+
+    /// The card of the member in a place.
+    pub(crate) fn card_at(&self, place: usize) -> Option<&Card> {
+        self.peers.get(place).filter(|peer| self.is_member(peer))?.card.as_ref()
+    }
+
+    /// How many places there are. It never falls.
+    pub(crate) const fn places(&self) -> usize {
+        self.peers.len()
+    }
+
+    /// How this node names its guests.
+    pub(crate) fn guest_names(&self) -> GuestNames {
+        GuestNames::new(self.own.cores)
+    }
+
+    /// The members, as far as this node knows.
+    #[doc(hidden)]
+    pub fn members(&self) -> &[u64] {
+        &self.own.members
+    }
+
+    /// The version of the list of members that this node goes by.
+    #[must_use]
+    pub const fn members_version(&self) -> u64 {
+        self.own.members_version
+    }
+
+    /// Goes by another list of members. Who is none any more stays connected until it leaves, or is cut: groups may need it until others
+    /// have taken over.
+    pub fn follow(&mut self, members: &Members) {
+        self.own.follow(members);
+        self.leave_who_lacks_the_level();
+    }
+
+    /// Tells somebody who wants other members how that stands: who is one by now, or why nothing will change.
+    pub fn answer_change(&mut self, name: CoreId, refusal: Option<&str>) {
+        let card = self.card(None);
+        let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == name) else { return };
+        match refusal {
+            Some(why) => packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(why.as_bytes())),
+            None => packet::put(&mut guest.stream.out, Kind::Welcome, |out| out.extend(card)),
+        }
+        guest.stream.is_over = true;
+    }
+
+    /// Bytes that one node may leave untaken.
+    fn unsent_by_one(&self) -> usize {
+        self.unsent_bytes_max / self.peers.iter().filter(|peer| peer.known != Known::Gone).count().max(1)
+    }
+
+    /// What this node says of itself.
+    fn card(&self, dialed: Option<Endpoint>) -> Vec<u8> {
+        let (known, known_names) = Endpoint::split(&self.successors());
+        Card { known, known_names, dialed, ..self.own.clone() }.to_bytes()
+    }
+
+    fn is_member(&self, peer: &Peer) -> bool {
+        peer.card.as_ref().is_some_and(|card| self.own.members.binary_search(&card.node).is_ok())
+    }
+
+    /// Takes note of where members are, so that this core connects to them as well.
+    pub fn meet(&mut self, addresses: &[SocketAddr], now: Mono) {
+        self.meet_endpoints(&Endpoint::join(addresses, &[]), now);
+    }
+
+    /// Like [`Links::meet`], for members that may have host names.
+    pub fn meet_endpoints(&mut self, endpoints: &[Endpoint], now: Mono) {
+        let others =
+            self.peers.iter().filter(|peer| peer.known != Known::Gone).map(|peer| peer.address.clone());
+        let mut known: BTreeSet<_> =
+            others.chain([self.own.endpoint(), self.own.address.into()]).collect_tree();
+        for address in endpoints.iter().filter(|address| known.insert((*address).clone())) {
+            let peer = Peer::new(address.clone(), Known::Learned(now));
+            match self.peers.iter().position(|peer| peer.known == Known::Gone) {
+                Some(free) => self.peers[free] = peer,
+                None if self.peers.len() < PLACES_MAX => self.peers.push(peer),
+                None => {
+                    self.told.push(format!("no connection to node {address}: too many nodes came and went"))
+                }
+            }
+        }
+        self.peers.shrink_to_fit();
+    }
+
+    /// The place of a node that can be asked now.
+    #[must_use]
+    pub fn place_of(&self, node: NodeId) -> Option<usize> {
+        self.peers.iter().position(|peer| {
+            matches!(peer.state, State::Up(..)) && peer.card.as_ref().is_some_and(|card| card.node == node.0)
+        })
+    }
+
+    /// What people are to be told: who cannot be reached, and why.
+    pub fn take_told(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.told)
+    }
+
+    /// Takes an event if it is about a connection to another node.
+    pub fn take(
+        &mut self,
+        event: Event,
+        inbox: &Inbox,
+        now: Mono,
+        outbox: &mut Outbox,
+        news: &mut Vec<News>,
+    ) -> bool {
+        match event {
+            Event::Reached { ticket, conn } => self.reached(ticket as usize, conn, now, outbox),
+            Event::GuestCame { conn } => self.come(conn, now, outbox),
+            Event::Received { conn, chunk } => {
+                let Some(whose) = self.whose(conn) else { return false };
+                self.received(whose, inbox.bytes(chunk), now, outbox, news);
+            }
+            Event::Sent { conn, bytes } => {
+                let Some(whose) = self.whose(conn) else { return false };
+                self.stream(whose).sent(bytes);
+            }
+            Event::ReceiveEnded { conn, .. } | Event::Broken { conn, .. } | Event::Closed { conn } => {
+                let Some(whose) = self.whose(conn) else { return false };
+                self.end(whose, "the connection has ended", now, outbox, news);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Makes connections that are due, and ends those on which nothing comes any more. Once a turn.
+    pub fn look(&mut self, now: Mono, outbox: &mut Outbox, news: &mut Vec<News>) {
+        if now < self.next_look || self.stopped {
+            return;
+        }
+        self.next_look = now.plus_millis(LOOK_MS);
+        let ping_ms = if self.is_ahead() { levels::HEARTBEAT_MS } else { PING_MS };
+        for place in 0..self.peers.len() {
+            let is_member = self.is_member(&self.peers[place]);
+            let peer = &mut self.peers[place];
+            if let (State::Down(_), Known::Learned(since)) = (&peer.state, peer.known)
+                && !is_member
+                && now >= since.plus_millis(STRANGE_MS_MAX)
+            {
+                peer.known = Known::Gone;
+            }
+            if matches!(peer.state, State::Up(_, ping_at) if now >= ping_at) {
+                self.starts.report_progress(self.own.core, peer);
+            }
+            let is_late = match &mut peer.state {
+                State::Down(due) if now >= *due && peer.known != Known::Gone && self.starts.may_connect() => {
+                    peer.state = State::Dialing(now);
+                    let ticket = u32::try_from(place).expect("a cluster has few nodes");
+                    outbox.connect_to(ticket, peer.address_for(CoreId(self.own.core)));
+                    false
+                }
+                State::Down(_) => false,
+                State::Dialing(since) => now >= since.plus_millis(SILENCE_MS_MAX),
+                State::Greeting(stream) => now >= stream.dead_at,
+                State::Up(stream, ping_at) => {
+                    if now >= *ping_at {
+                        *ping_at = now.plus_millis(ping_ms);
+                        packet::put(&mut stream.out, Kind::Ping, |_| ());
+                    }
+                    stream.is_over || now >= stream.dead_at
+                }
+            };
+            if is_late {
+                self.end(Whose::Peer(place), "it does not answer", now, outbox, news);
+            }
+        }
+        self.look_up_members(now);
+        // On a slow way its pings come late: it would end the connection, and begin with these again, for ever.
+        let is_unanswered = |guest: &&mut Guest| {
+            guest.from.is_some() && guest.stream.heard_at >= guest.answered_at.plus_millis(PING_MS + LOOK_MS)
+        };
+        self.guests.iter_mut().filter(is_unanswered).for_each(Guest::pong);
+        let is_over = |guest: &Guest| {
+            guest.stream.is_over || now >= guest.stream.heard_at.plus_millis(2 * SILENCE_MS_MAX)
+        };
+        while let Some(place) = self.guests.iter().position(is_over) {
+            self.end(Whose::Guest(place), "", now, outbox, news);
+        }
+    }
+
+    /// When [`Links::look`] has something to do.
+    #[must_use]
+    pub const fn next_look(&self) -> Option<Mono> {
+        if self.stopped { None } else { Some(self.next_look) }
+    }
+
+    /// Ends all connections for good.
+    pub fn stop(&mut self, now: Mono, outbox: &mut Outbox, news: &mut Vec<News>) {
+        self.stopped = true;
+        for place in 0..self.peers.len() {
+            self.end(Whose::Peer(place), "", now, outbox, news);
+        }
+        while !self.guests.is_empty() {
+            self.end(Whose::Guest(0), "", now, outbox, news);
+        }
+    }
+
+    /// Sends a frame. What finds no room, or nobody, is lost: those who sent it say it again.
+    pub fn frame(&mut self, to: NodeId, urgency: Urgency, frame: &[u8]) {
+        let (Some(place), most) = (self.place_of(to), self.unsent_by_one()) else { return };
+        let State::Up(stream, _) = &mut self.peers[place].state else { return };
+        match urgency {
+            Urgency::Heartbeat => stream.put_urgent(frame, most),
+            Urgency::Append if stream.has_room(most) => {
+                stream.put_in_order(Kind::Frame, frame.len(), |out| out.extend_from_slice(frame));
+            }
+            Urgency::Append => {}
+            Urgency::Bulk => stream.put_bulk(frame, most),
+        }
+    }
+
+    /// Sends requests of about so many bytes. Answers whether they are on their way.
+    pub fn requests(&mut self, place: usize, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) -> bool {
+        let most = self.unsent_by_one();
+        let State::Up(stream, _) = &mut self.peers[place].state else { return false };
+        let fits = bytes <= BODY_BYTES_MAX && stream.has_room(most);
+        if fits {
+            stream.put_in_order(Kind::Requests, bytes, write);
+        }
+        fits
+    }
+
+    /// Ends the connection to a node that replied what makes no sense.
+    pub fn give_up(&mut self, place: usize) {
+        if let State::Up(stream, _) = &mut self.peers[place].state {
+            stream.is_over = true;
+        }
+    }
+
+    /// A node that owes answers has lost a leadership: if it is silent as well, they are not waited for as long as otherwise.
+    pub fn depose(&mut self, place: usize, now: Mono) {
+        if let State::Up(stream, _) = &mut self.peers[place].state {
+            packet::put(&mut stream.out, Kind::Ping, |_| ());
+            let silent_at = stream.heard_at.plus_millis(DEPOSED_SILENCE_MS_MAX);
+            stream.dead_at = stream.dead_at.min(silent_at.max(now.plus_millis(DEPOSED_PONG_MS_MAX)));
+        }
+    }
+
+    /// Ends the connection of a guest that said what makes no sense.
+    pub fn turn_out(&mut self, name: CoreId) {
+        self.guests
+            .iter_mut()
+            .filter(|guest| guest.name == name)
+            .for_each(|guest| guest.stream.is_over = true);
+    }
+
+    /// Whether replies to a guest may carry values. One guest at a time may overdraw its share.
+    pub(crate) fn has_room_for_values(&self, to: CoreId) -> bool {
+        let most = self.unsent_by_one();
+        let mut full = self.guests.iter().filter(|guest| !guest.stream.has_room(most));
+        let Some(own) = full.clone().find(|guest| guest.name == to) else { return true };
+        own.stream.has_room(most + OVERDRAFT_BYTES_MAX) && full.all(|guest| guest.name == to)
+    }
+
+    /// Sends replies to a guest. If it has left it needs none.
+    pub fn replies(&mut self, to: CoreId, items: &[u8]) {
+        // Values stop at the overdraft, so only a guest that does not read reaches this limit.
+        let most = self.unsent_by_one() + OVERDRAFT_BYTES_MAX + BODY_BYTES_MAX;
+        let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == to && !guest.stream.is_over)
+        else {
+            return;
+        };
+        guest.stream.is_over = !guest.stream.has_room(most);
+        if !guest.stream.is_over {
+            guest.stream.put_in_order(Kind::Replies, items.len(), |out| out.extend_from_slice(items));
+        }
+    }
+
+    /// Sends what this turn has written. Once, at its end.
+    pub fn flush(&mut self, outbox: &mut Outbox) {
+        let peers = self.peers.iter_mut().filter_map(Peer::stream);
+        peers
+            .chain(self.guests.iter_mut().map(|guest| &mut guest.stream))
+            .for_each(|stream| stream.flush(outbox));
+    }
+
+    fn whose(&self, conn: ConnId) -> Option<Whose> {
+        let is_of = |state: &State| match state {
+            State::Greeting(stream) | State::Up(stream, _) => stream.conn == conn,
+            State::Down(_) | State::Dialing(_) => false,
+        };
+        let guest = || self.guests.iter().position(|guest| guest.stream.conn == conn).map(Whose::Guest);
+        self.peers.iter().position(|peer| is_of(&peer.state)).map(Whose::Peer).or_else(guest)
+    }
+
+    fn stream(&mut self, whose: Whose) -> &mut Stream {
+        match whose {
+            Whose::Peer(place) => self.peers[place].stream().expect("it was found by its connection"),
+            Whose::Guest(place) => &mut self.guests[place].stream,
+        }
+    }
+
+    fn reached(&mut self, place: usize, conn: Option<ConnId>, now: Mono, outbox: &mut Outbox) {
+        let Some(conn) = conn else {
+            let peer = &mut self.peers[place];
+            if matches!(peer.state, State::Dialing(_)) {
+                peer.missed = !peer.missed;
+                peer.state = State::Down(now.plus_millis(AGAIN_MS));
+                self.tell(place, "it cannot be reached");
+            }
+            return;
+        };
+        if !matches!(self.peers[place].state, State::Dialing(_)) || self.stopped {
+            return outbox.close(conn);
+        }
+        let mut stream = Stream::new(conn, now);
+        let hello = self.hello(place);
+        packet::put(&mut stream.out, Kind::Hello, |out| out.extend(hello));
+        self.peers[place].state = State::Greeting(stream);
+    }
+
+    fn come(&mut self, conn: ConnId, now: Mono, outbox: &mut Outbox) {
+        let (names, nodes) = (self.guest_names(), self.own.members.len().max(self.peers.len()).max(1));
+        let guests_max =
+            (GUESTS_MAX * nodes.div_ceil(MEMBERS_MAX)).min(usize::from(names.per_core()) - SPARE_NAMES);
+        if self.guests.len() >= guests_max || self.stopped || !self.starts.may_connect() {
+            return outbox.close(conn);
+        }
+        let name = loop {
+            self.last_number = (self.last_number + 1) % names.per_core();
+            let name = names.name(CoreId(self.own.core), self.last_number);
+            if self.guests.iter().all(|guest| guest.name != name) {
+                break name;
+            }
+        };
+        self.guests.reserve_exact(1);
+        self.guests.push(Guest {
+            stream: Stream::new(conn, now),
+            name,
+            from: None,
+            answered_at: now,
+            bus: BusUse::None,
+            start: None,
+        });
+    }
+
+    fn received(&mut self, whose: Whose, bytes: &[u8], now: Mono, outbox: &mut Outbox, news: &mut Vec<News>) {
+        let stream = self.stream(whose);
+        if stream.is_over {
+            return;
+        }
+        (stream.heard_at, stream.dead_at) = (now, now.plus_millis(SILENCE_MS_MAX));
+        stream.packets.receive(bytes);
+        loop {
+            let greeted = match whose {
+                Whose::Peer(place) => matches!(self.peers[place].state, State::Up(..)),
+                Whose::Guest(place) => self.guests[place].from.is_some(),
+            };
+            let most = if greeted { BODY_BYTES_MAX } else { GREETING_BYTES_MAX };
+            let taken = match self.stream(whose).packets.next(most) {
+                Ok(None) => return,
+                Ok(Some((kind, body))) => match whose {
+                    Whose::Peer(place) => self.peer_says(place, kind, body, now, news),
+                    Whose::Guest(place) => self.guest_says(place, kind, body, outbox, news),
+                },
+                Err(broken) => Err(broken.to_string()),
+            };
+            if let Err(why) = taken {
+                return self.end(whose, &why, now, outbox, news);
+            }
+        }
+    }
+
+    fn peer_says(
+        &mut self,
+        place: usize,
+        kind: Kind,
+        body: Bytes,
+        now: Mono,
+        news: &mut Vec<News>,
+    ) -> Result<(), String> {
+        let ahead_bytes_max = self.ahead_bytes_max.min(self.unsent_by_one());
+        let peer = &mut self.peers[place];
+        match (kind, &peer.state) {
+            (Kind::Welcome, State::Greeting(_)) => {
+                let card = Card::read(&body)?;
+                if card.cluster.is_none() {
+                    return Err("it is still bootstrapping".to_owned());
+                }
+                if card.endpoint() != peer.address {
+                    return Err(answers_there(&card));
+                }
+                if let Some(objection) = self.own.objection(&card) {
+                    return Err(objection);
+                }
+                self.starts.verify(self.own.node, card.node, &body)?;
+                let State::Greeting(mut stream) = std::mem::replace(&mut peer.state, State::Down(now)) else {
+                    unreachable!("it was looked at")
+                };
+                if self.own.protocol_with(&card) >= Some(PROTOCOL_OF_PARTS) {
+                    stream.ahead_bytes_max = ahead_bytes_max;
+                }
+                peer.state = State::Up(stream, now.plus_millis(PING_MS));
+                (peer.missed, peer.reported_blocks) = (false, 0);
+                self.lookup.note(&card);
+                met(&card.known_endpoints(), news);
+                // A node that has changed its endpoint is no longer at the former one.
+                for former in self.peers.iter_mut().filter(|peer| !matches!(peer.state, State::Up(..))) {
+                    former.card.take_if(|former| former.node == card.node);
+                }
+                self.peers[place].card = Some(discovery::without_long_lists(card));
+                if !self.peers[place].told.is_empty() {
+                    self.tell(place, "");
+                }
+                news.push(News::Up);
+            }
+            (Kind::Refusal, State::Greeting(_)) => return Err(String::from_utf8_lossy(&body).into_owned()),
+            (Kind::Replies, State::Up(..)) => news.push(News::Replies(place, body)),
+            (Kind::Bus, State::Up(..)) => news.push(News::Bus(BusPeer::Link(place), body)),
+            (Kind::Pong, State::Up(..)) => news.extend(levels::announced(&body).map(News::Level)),
+            (Kind::Endpoints, State::Up(..)) => met(&discovery::read_answer(&body)?, news),
+            _ => return Err(Broken::Kind(kind as u8).to_string()),
+        }
+        Ok(())
+    }
+
+    fn guest_says(
+        &mut self,
+        place: usize,
+        kind: Kind,
+        body: Bytes,
+        outbox: &mut Outbox,
+        news: &mut Vec<News>,
+    ) -> Result<(), String> {
+        let guest = &mut self.guests[place];
+        guest.start.take().into_iter().for_each(|start| self.starts.note(start));
+        match (kind, guest.from) {
+            (Kind::Hello, None) => return self.greet(place, &body, outbox, news),
+            (Kind::Progress, Some(from)) => return self.starts.note_progress(from, &body),
+            (Kind::Frame, Some((node, _))) => match frame_of(NodeId(node), &body) {
+                Ok(frame) => news.push(News::Frame(frame, body)),
+                Err(why) => {
+                    self.told.push(format!(
+                        "node {node:012x} sent an invalid frame, so its connection was closed: \
+                         {why}; if this continues, replace that node"
+                    ));
+                    return Err(why);
+                }
+            },
+            (Kind::Requests, Some(_)) => news.push(News::Requests(guest.name, body)),
+            (Kind::Bus, Some(_)) => {
+                guest.bus = guest.bus.max(BusUse::Queries);
+                news.push(News::Bus(BusPeer::Guest(guest.name), body));
+            }
+            (Kind::Ping, Some(_)) if body.is_empty() => guest.pong(),
+            (Kind::Ping, Some(_)) => self.answer_lookup(place, &body),
+            _ => return Err(Broken::Kind(kind as u8).to_string()),
+        }
+        Ok(())
+    }
+
+    /// Ends a connection, and says why if it was ours.
+    fn end(&mut self, whose: Whose, why: &str, now: Mono, outbox: &mut Outbox, news: &mut Vec<News>) {
+        let place = match whose {
+            Whose::Guest(place) => {
+                let guest = self.guests.swap_remove(place);
+                news.extend(guest.from.map(|_| News::Left(guest.name)));
+                return outbox.close(guest.stream.conn);
+            }
+            Whose::Peer(place) => place,
+        };
+        let peer = &mut self.peers[place];
+        match std::mem::replace(&mut peer.state, State::Down(now.plus_millis(AGAIN_MS))) {
+            State::Down(_) | State::Dialing(_) => {}
+            State::Greeting(stream) => outbox.close(stream.conn),
+            State::Up(stream, _) => {
+                // Nothing more shall reach it: what it owes is given up.
+                outbox.cut(stream.conn);
+                outbox.close(stream.conn);
+                news.push(News::Lost(place));
+            }
+        }
+        if !self.stopped {
+            self.tell(place, why);
+        }
+    }
+
+    /// Tells people how it stands with a node, once.
+    fn tell(&mut self, place: usize, why: &str) {
+        let peer = &mut self.peers[place];
+        if peer.told != why {
+            why.clone_into(&mut peer.told);
+            let address = &peer.address;
+            self.told.push(match why {
+                "" => format!("node {address} can be reached again"),
+                why => format!("no connection to node {address}: {why}; retrying"),
+            });
+        }
+    }
+}
+
+/// Reports where members are.
+fn met(endpoints: &[Endpoint], news: &mut Vec<News>) {
+    let (addresses, named) = Endpoint::split(endpoints);
+    news.push(News::Met(addresses));
+    if !named.is_empty() {
+        news.push(News::MetNames(named));
+    }
+}
+
+/// Why a link fails that was meant for another endpoint than that of `card`.
+fn answers_there(card: &Card) -> String {
+    format!("node {} answers there", card.endpoint())
+}
+
+/// What `node` has sent, or why nobody is to see it.
+fn frame_of(node: NodeId, bytes: &Bytes) -> Result<Frame, String> {
+    let frame = Frame::read(bytes).map_err(|error| error.to_string())?;
+    match frame.sender().filter(|sender| *sender != node) {
+        Some(other) => Err(format!("it speaks in the name of node {:012x}", other.0)),
+        None => Ok(frame),
+    }
+}

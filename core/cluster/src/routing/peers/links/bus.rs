@@ -1,0 +1,95 @@
+//! Carries the packets of the pub/sub bus.
+//!
+//! They wait in the same queue as log entries, so heartbeats overtake them. They may fill only a
+//! part of that queue, so log entries still find room. A node receives them only if its card has
+//! [`PROTOCOL_OF_BUS`], or on a connection on which it has sent one itself.
+
+use pinion_protocol::card::PROTOCOL_OF_BUS;
+use pinion_protocol::packet::Kind;
+use pinion_runtime::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_state::CoreId;
+use pinion_state::members::Level;
+
+use super::{Links, State};
+
+/// The connection on which a packet of the bus arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BusPeer {
+    /// The link that this core made to the node in this place.
+    Link(usize),
+    /// The connection that another core made.
+    Guest(CoreId),
+}
+
+/// What a guest uses of the bus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum BusUse {
+    None,
+    Queries,
+    /// It also receives the changed keys of this node.
+    Changes,
+}
+
+impl Links {
+    /// The places of the links that can carry the bus, ascending.
+    #[doc(hidden)]
+    pub fn bus_links(&self) -> impl Iterator<Item = usize> {
+        let carries = |(_, peer): &(usize, &super::Peer)| {
+            matches!(peer.state, State::Up(..))
+                && peer
+                    .card
+                    .as_ref()
+                    .is_some_and(|card| self.own.protocol_with(card) >= Some(PROTOCOL_OF_BUS))
+        };
+        self.peers.iter().enumerate().filter(carries).map(|(place, _)| place)
+    }
+
+    /// Whether all nodes grant leases on their filters (M1).
+    #[doc(hidden)]
+    pub const fn has_filters(&self) -> bool {
+        self.own.level_in_force >= Level::FILTERS.0
+    }
+
+    /// The bytes that may wait on one link.
+    #[doc(hidden)]
+    pub fn queue_bytes_max(&self) -> usize {
+        self.unsent_by_one()
+    }
+
+    /// Sends a packet on one of the [`Links::bus_links`], unless more than `bytes_max` wait there.
+    #[doc(hidden)]
+    pub fn send_bus(&mut self, place: usize, bytes_max: usize, packet: &[u8]) -> bool {
+        let State::Up(stream, _) = &mut self.peers[place].state else { return false };
+        let has_room = stream.has_room(bytes_max);
+        if has_room {
+            stream.put_in_order(Kind::Bus, packet.len(), |out| out.extend_from_slice(packet));
+        }
+        has_room
+    }
+
+    /// Sends a packet to a guest. A guest that does not read is disconnected, so it notices the loss.
+    #[doc(hidden)]
+    pub fn reply_bus(&mut self, to: CoreId, packet: &[u8]) {
+        let bytes_max = self.unsent_by_one() + OVERDRAFT_BYTES_MAX;
+        let guest = self.guests.iter_mut().find(|guest| guest.name == to && guest.bus != BusUse::None);
+        let Some(stream) = guest.map(|guest| &mut guest.stream) else { return };
+        stream.is_over |= !stream.has_room(bytes_max);
+        if !stream.is_over {
+            stream.put_in_order(Kind::Bus, packet.len(), |out| out.extend_from_slice(packet));
+        }
+    }
+
+    /// Sets whether a guest receives the changed keys of this node.
+    #[doc(hidden)]
+    pub fn set_tracking(&mut self, name: CoreId, is_on: bool) {
+        if let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == name) {
+            guest.bus = if is_on { BusUse::Changes } else { BusUse::Queries };
+        }
+    }
+
+    /// The guests that receive the changed keys of this node.
+    #[doc(hidden)]
+    pub fn tracking_guests(&self) -> impl Iterator<Item = CoreId> {
+        self.guests.iter().filter(|guest| guest.bus == BusUse::Changes).map(|guest| guest.name)
+    }
+}

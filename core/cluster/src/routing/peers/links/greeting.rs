@@ -1,0 +1,110 @@
+//! The hello that opens a link, and the answer to the hello of a guest.
+
+use pinion_protocol::card::{Card, Change};
+use pinion_runtime::Outbox;
+use pinion_state::members::Level;
+use serde_json::{Value, json};
+
+use super::starts::Start;
+use super::{Kind, Links, News, answers_there, met, packet};
+
+/// The JSON fields of a hello or a welcome beside those of the card. Older releases ignore the ones they lack.
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    /// In a hello: the sender's start. In a welcome: the last start that the sender has seen of the receiver.
+    pub start: Option<Start>,
+    /// In a welcome: the durable blocks in each log that the receiver has reported since that start.
+    pub progress: Vec<u64>,
+    /// In a hello: the member that the sender has last reached at the dialed address.
+    pub expected: Option<u64>,
+}
+
+impl Extras {
+    pub fn read(card: &[u8]) -> Self {
+        let card: Value = serde_json::from_slice(card).unwrap_or_default();
+        let progress = card["progress"].as_array().into_iter().flatten().map_while(Value::as_u64);
+        Self {
+            start: card["start"][0].as_u64().zip(card["start"][1].as_u64()),
+            progress: progress.collect(),
+            expected: card["expected"].as_u64(),
+        }
+    }
+
+    /// Adds these fields to an encoded card.
+    fn add_to(self, mut card: Vec<u8>) -> Vec<u8> {
+        let progress = Some(self.progress).filter(|logs| !logs.is_empty());
+        let fields =
+            [("start", json!(self.start)), ("progress", json!(progress)), ("expected", json!(self.expected))];
+        for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
+            card.splice(1..1, format!(r#""{name}":{value},"#).into_bytes());
+        }
+        card
+    }
+}
+
+impl Links {
+    /// The body of the first packet on the link to the peer in a place.
+    pub(super) fn hello(&self, place: usize) -> Vec<u8> {
+        let (start, expected) = (self.starts.current(), self.member_expected_at(place));
+        Extras { start, expected, ..Extras::default() }
+            .add_to(self.card(Some(self.peers[place].address.clone())))
+    }
+
+    /// Answers the hello of the guest in a place. An error ends its connection.
+    pub(super) fn greet(
+        &mut self,
+        place: usize,
+        hello: &[u8],
+        outbox: &mut Outbox,
+        news: &mut Vec<News>,
+    ) -> Result<(), String> {
+        let (card, extras, welcome) = (Card::read(hello)?, Extras::read(hello), self.card(None));
+        if let Some(expected) = extras.expected {
+            self.hear_claim(&card, expected, self.guests[place].stream.heard_at);
+        }
+        let (own, guest) = (&self.own, &mut self.guests[place]);
+        let misnamed = own
+            .other_name(&card)
+            .filter(|_| matches!(card.change, Some(Change::Join(_) | Change::JoinAsReader)));
+        if let Some(change) = card.change.filter(|_| misnamed.is_none() && own.protocol_with(&card).is_some())
+        {
+            news.push(News::Change(guest.name, card.node, Level(card.level), change));
+            return Ok(());
+        }
+        let objection = own.objection(&card);
+        // A node that is bootstrapping only asks who this one is, but it must understand the answer.
+        let is_judged = card.cluster.is_some() || own.protocol_with(&card).is_none();
+        let mut refusal = misnamed.or(objection.filter(|_| is_judged));
+        if card.dialed.as_ref().is_some_and(|dialed| *dialed != own.endpoint()) && card.node == own.node {
+            refusal = Some("that address leads to this node itself".to_owned());
+        } else if refusal.is_none() && card.cluster.is_some() {
+            // Also if it is refused below: this node then dials it, and so tells it the right endpoint.
+            met(&[vec![card.endpoint()], card.known_endpoints()].concat(), news);
+            refusal = card.dialed.as_ref().filter(|it| **it != own.endpoint()).map(|_| answers_there(own));
+        }
+        if let Some(objection) = refusal {
+            packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(objection.as_bytes()));
+            guest.stream.flush(outbox);
+            return Err(objection);
+        }
+        // Nodes compare the factor of the first start. A tool, which has no id, needs the one in force.
+        let welcome = match self.changed_factor.filter(|_| card.node == 0) {
+            None => welcome,
+            replication_factor => Card { replication_factor, ..Card::read(&welcome)? }.to_bytes(),
+        };
+        let welcome = self.starts.seen(card.node).add_to(welcome);
+        packet::put(&mut guest.stream.out, Kind::Welcome, |out| out.extend(welcome));
+        if card.cluster.is_none() {
+            guest.stream.flush(outbox);
+            return Err(String::new());
+        }
+        let from = (card.node, card.core);
+        (guest.from, guest.start) = (Some(from), extras.start.map(|start| (card.node, start)));
+        guest.announce(self.announced);
+        // The other core has given up the connection that it had before.
+        for (at, other) in self.guests.iter_mut().enumerate() {
+            other.stream.is_over |= at != place && other.from == Some(from);
+        }
+        Ok(())
+    }
+}

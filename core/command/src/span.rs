@@ -1,0 +1,64 @@
+//! The slots that the keys of a command or transaction lie between.
+
+use std::ops::RangeInclusive;
+
+use pinion_state::operation::Operation;
+use pinion_state::{Key, SLOT_COUNT, Slot};
+
+/// The lowest and the highest slot of some keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Span {
+    slots: Option<(Slot, Slot)>,
+    /// Whether the coordinator must run the command, even if one group owns every slot.
+    pub needs_session: bool,
+}
+
+impl Span {
+    pub fn of_keys<'k>(keys: impl Iterator<Item = Key<'k>>) -> Self {
+        let mut span = Self::default();
+        keys.for_each(|key| span.add(key));
+        span
+    }
+
+    pub fn of_operation(operation: Operation<'_>) -> Self {
+        if let Some(slot) = operation.only_key().map(Slot::of) {
+            return Self { slots: Some((slot, slot)), needs_session: false };
+        }
+        let mut span = Self::default();
+        span.add_operation(operation);
+        span
+    }
+
+    pub fn add(&mut self, key: Key<'_>) {
+        let (first, last) = self.slots.unwrap_or((key.slot(), key.slot()));
+        self.slots = Some((first.min(key.slot()), last.max(key.slot())));
+    }
+
+    /// Adds a command that may use any key.
+    pub const fn add_all(&mut self) {
+        self.slots = Some((Slot(0), Slot(SLOT_COUNT - 1)));
+    }
+
+    pub fn add_operation(&mut self, operation: Operation<'_>) {
+        operation.for_each_key(|key| self.add(key));
+        if operation.has_pattern() {
+            self.add_all();
+        }
+        self.needs_session |= operation.swaps_databases();
+    }
+
+    /// Without any key, it is slot 0.
+    pub fn slots(self) -> RangeInclusive<Slot> {
+        let (first, last) = self.slots.unwrap_or((Slot(0), Slot(0)));
+        first..=last
+    }
+
+    pub fn first(self) -> Slot {
+        *self.slots().start()
+    }
+
+    /// The slot of all its keys, if they have the same one.
+    pub fn only_slot(self) -> Option<Slot> {
+        self.slots.filter(|(first, last)| first == last).map(|(first, _)| first)
+    }
+}

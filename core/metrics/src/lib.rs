@@ -1,0 +1,33 @@
+//! Metrics, latency measurements, the slow log and logging.
+//!
+//! [`Observer`] holds the measurements of one core, and [`TurnClock`] supplies their timestamps.
+//! Both stay on the thread of their core.
+//!
+//! | module | job |
+//! |---|---|
+//! | `counters`, `tally` | counters, and statistics per command |
+//! | `stages` | the stages of a request and their timestamps |
+//! | `spread`, `series` | histograms, and their encoding between cores |
+//! | `slow`, `spikes`, `stalls` | the slow log, LATENCY events and event-loop stalls |
+//! | `storage`, `vitals` | figures of the storage engine and of the process |
+//! | `logging` | the server log |
+//! | `board`, `figures` | what the cores publish for the admin port |
+
+pub mod board;
+mod clock;
+pub mod counters;
+pub mod figures;
+pub mod logging;
+mod observer;
+pub mod series;
+pub mod slow;
+pub mod spikes;
+pub mod spread;
+pub mod stages;
+pub mod stalls;
+pub mod storage;
+pub mod tally;
+pub mod vitals;
+
+pub use clock::{TurnClock, nanos};
+pub use observer::Observer;

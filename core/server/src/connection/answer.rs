@@ -1,0 +1,88 @@
+//! Reserves the position of a reply, and answers commands that need no group.
+
+use pinion_cluster::waiter::{Place, Waiter};
+use pinion_command::transaction::Transaction;
+use pinion_command::{CommandError, CommandId};
+use pinion_metrics::stages::Stage;
+use pinion_protocol::resp::Encoder;
+use pinion_runtime::ConnId;
+
+use super::Connections;
+use super::gathering::{Gathering, Shape};
+
+impl Connections {
+    /// Answers the current command from this core, after the connection's earlier replies.
+    pub fn answer(&mut self, conn: ConnId, encode: impl FnOnce(&mut Encoder<'_>)) {
+        let (flight, start) = (self.own_flight(), self.start_ticks(conn));
+        self.router.answer_here(conn, start, flight, encode);
+    }
+
+    /// The same for an encoded reply. A long one is rejected if reply memory is full.
+    pub fn answer_encoded(&mut self, conn: ConnId, encoded: &[u8]) {
+        let (flight, start) = (self.own_flight(), self.start_ticks(conn));
+        self.router.answer_encoded(conn, start, flight, encoded);
+    }
+
+    /// When the last byte of the current command was read.
+    fn start_ticks(&self, conn: ConnId) -> u64 {
+        self.router.conns.get(conn).map_or(0, |connection| connection.arrivals.ticks())
+    }
+
+    /// Answers a command that is refused. After MULTI, that aborts the transaction.
+    pub fn refuse(&mut self, conn: ConnId, error: &CommandError<'_>) {
+        if matches!(error, CommandError::Http) {
+            return self.drain(conn);
+        }
+        if self.transaction(conn).is_some_and(Transaction::is_open) {
+            self.change_transaction(conn, Transaction::abort);
+        }
+        self.answer(conn, |encoder| error.encode(encoder));
+    }
+
+    /// A place in the order of a connection's replies.
+    pub fn place(&mut self, conn: ConnId) -> Place {
+        let connection = self.router.conns.get_mut(conn).expect("a command comes from a connection");
+        connection.ring.take_place(connection.arrivals.ticks())
+    }
+
+    pub fn take_place(&mut self, conn: ConnId, command: CommandId) -> Waiter {
+        Waiter::Conn { conn, place: self.place(conn), command }
+    }
+
+    pub fn gather(&mut self, conn: ConnId, command: CommandId, shape: Shape, parts: usize) -> u32 {
+        let place = self.place(conn);
+        let protocol = self.router.conns.get(conn).map_or_else(Default::default, |conn| conn.protocol());
+        let parts = u32::try_from(parts).expect("groups are few");
+        self.router.gatherings.insert(Gathering::new(conn, place, command, protocol, shape, parts))
+    }
+
+    /// Whether a client is owed a reply.
+    pub fn is_owed(&self, conn: ConnId) -> bool {
+        self.router.conns.get(conn).is_some_and(|connection| !connection.ring.is_empty())
+    }
+
+    /// The flight of the commands that this core answers itself in this turn.
+    pub(super) fn own_flight(&mut self) -> u32 {
+        let flights = &mut self.router.flights;
+        *self.own_flight.get_or_insert_with(|| {
+            let flight = flights.start(None);
+            // Held until the end of the turn, so that the slot is not reused within it.
+            flights.hold(flight);
+            flight
+        })
+    }
+
+    /// Records when the commands of that flight were parsed.
+    pub fn mark_own_flight_parsed(&mut self, ticks: u64) {
+        if let Some(flight) = self.own_flight {
+            self.router.flights.get_mut(flight).trail.mark(Stage::Parse, ticks);
+        }
+    }
+
+    /// Releases that flight at the end of the turn.
+    pub fn end_own_flight(&mut self) {
+        if let Some(flight) = self.own_flight.take() {
+            self.router.flights.release(flight);
+        }
+    }
+}

@@ -1,0 +1,564 @@
+//! A connection: what has been received and not parsed, what is owed, what is to be sent.
+//!
+//! ```text
+//! receive -> input -> parser -> places in the ring -> replies in order -> out -> send
+//! ```
+//!
+//! | bound | what happens at it |
+//! |---|---|
+//! | commands that wait for replies ([`PENDING_REPLIES_MAX`]) | parsing stops until half of them have left; so does receiving, 16 KiB later |
+//! | the same on a core where too many of all connections wait ([`PENDING_REPLIES_CROWDED`]) | the same, but receiving stops at once |
+//! | reply bytes that the client has not taken, and those it awaits, if each read is answered like the newest command ([`UNSENT_BYTES_MAX`]) | as at the first |
+//! | bytes received while writes are outstanding (a quarter of the core's memory for proposals) | the same, until everything is answered, for one connection of the core at a time |
+//! | the first read, while nothing was answered | the same, until it is |
+//! | reply bytes of a client on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops |
+//!
+//! A client is on probation until it has taken [`PROBATION_BYTES`]: replies are fresh memory, and while they are made for one
+//! that never reads all others wait.
+//!
+//! Many clients send a whole pipeline before they read, and would wait for ever for a server that waits for them. So probation
+//! ends before receiving stops; and when a client that is not received from takes nothing for a while, what it has left untaken is
+//! [excused](Connection::excused_bytes), again and again, as long as its core has memory to spare. One that reads slowly looks the
+//! same for a while: what it was given are its [`Arrears`], and it is closed for them if others need the memory.
+//!
+//! A connection ends in steps: no more is parsed; what is owed is answered and sent; the host closes; it is forgotten.
+
+mod arrivals;
+pub(crate) mod order;
+mod reads;
+mod replica_reads;
+mod ring;
+mod session;
+mod socket_waits;
+mod table;
+pub(crate) mod takes;
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use pinion_cluster::exchange::depart::After;
+use pinion_cluster::waiter::Place;
+
+pub use arrivals::Arrivals;
+use pinion_command::transaction::Transaction;
+use pinion_command::{Client, Label};
+use pinion_io::{Mono, planted};
+use pinion_protocol::resp::{Parser, Protocol};
+use pinion_runtime::ConnId;
+use pinion_wal::GroupId;
+pub(crate) use reads::PendingReads;
+pub(crate) use replica_reads::{ReplicaReads, Way};
+pub use ring::{Passed, ReplyRing, Sketch};
+pub use session::Session;
+pub(crate) use socket_waits::SocketWaits;
+pub use table::Conns;
+
+/// Commands of one connection that may wait for replies.
+pub const PENDING_REPLIES_MAX: usize = 4096;
+/// Commands of one connection that may wait for replies while those of its core are too many.
+pub const PENDING_REPLIES_CROWDED: usize = 16;
+/// Reply bytes that a client may leave untaken before its commands are no longer read.
+pub const UNSENT_BYTES_MAX: usize = 1 << 20;
+/// The same while the replies of its core are too many.
+pub const UNSENT_BYTES_CROWDED: usize = 4 << 10;
+/// The same while it is on probation.
+pub const UNSENT_BYTES_PROBATION: usize = 128 << 10;
+/// Reply bytes by which a client shows that it reads: more than the kernels on both sides hold for one that does not.
+pub const PROBATION_BYTES: usize = 1 << 20;
+
+/// Replies from this length on are long: who asks for them waits for others who do, not for everybody.
+pub const LONG_BYTES: usize = 16 << 10;
+/// What the first read of a client is expected to be answered with: it may be long, and few such are asked for at once.
+const UNKNOWN_BYTES: usize = LONG_BYTES;
+
+/// Bytes of a client that waits by its own wish, up to which more is received.
+const HALTED_INPUT_BYTES_MAX: usize = 4 << 10;
+/// The same of any other, unless its core is crowded and it does not go on in the next turn: to stop receiving and to begin again
+/// costs more than it saves, and who has sent no more than this does not wait with its sending.
+const AHEAD_INPUT_BYTES_MAX: usize = 16 << 10;
+
+/// How far a connection has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// Its commands are parsed.
+    Open,
+    /// Nothing more is parsed; what is owed is still answered.
+    Draining,
+    /// The host was asked to close it.
+    Closing,
+}
+
+/// Whether a client is shown what all others send: MONITOR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Monitoring {
+    /// It is not.
+    No,
+    /// As soon as every core knows.
+    Soon,
+    /// It is.
+    Yes,
+}
+
+/// Why nothing more of a connection is carried out until something else happens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Halt {
+    /// Its next command waits for the end of CLIENT PAUSE.
+    Paused,
+    /// It is in WAIT, or in DEBUG SLEEP.
+    Awaits {
+        /// The place of the reply.
+        place: Place,
+        /// When it is answered at the latest; `None`: never by itself.
+        until: Option<Mono>,
+        /// Whether it only sleeps.
+        asleep: bool,
+    },
+    /// It is in a blocking command, such as BLPOP.
+    Parked,
+}
+
+/// Replies that were made ahead, beyond the bound of a connection, for a client that has begun to take them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arrears {
+    /// When it began, or last had taken half.
+    pub since: Mono,
+    /// What it had left untaken then, or at a later excuse.
+    pub bytes: usize,
+}
+
+/// The last write of a connection to a group that is not answered yet.
+#[derive(Clone, Copy, Debug)]
+struct Written {
+    group: GroupId,
+    /// Writes there without an answer.
+    unanswered: u32,
+    /// The last one's flight and how many commands its batch had with it; of the turn in which it was written.
+    turn: u64,
+    flight: u32,
+    position: u32,
+}
+
+/// See the module page.
+pub struct Connection {
+    /// Its name.
+    pub id: ConnId,
+    /// Who the client is.
+    pub session: Session,
+    /// The state of its parser.
+    pub parser: Parser,
+    /// Received, not parsed: an incomplete command, or commands that must wait.
+    pub input: Vec<u8>,
+    /// The parser gets no further before `input` has this many bytes.
+    pub input_need: usize,
+    /// The bytes received in this window. A window begins when no write is outstanding.
+    pub(crate) window_bytes: usize,
+    /// Set while the rest of a refused request is discarded: when the connection closes at the latest.
+    pub(crate) discard_until: Option<Mono>,
+    /// When `input` was read.
+    pub arrivals: Arrivals,
+    /// How long it had waited before it was read.
+    pub(crate) socket_waits: SocketWaits,
+    /// What is owed.
+    pub ring: ReplyRing,
+    /// To be sent at the end of the turn.
+    pub out: Vec<u8>,
+    /// Given to the host and not taken by the kernel.
+    pub unsent_bytes: usize,
+    /// Those of them that count against no bound of this connection, until its client takes something.
+    pub excused_bytes: usize,
+    /// Whether it will be looked at for that.
+    pub watched: bool,
+    /// From what it first takes behind an excuse until it is within its bound again.
+    pub arrears: Option<Arrears>,
+    /// Bytes that its client has yet to take before its probation ends.
+    pub probation_bytes: usize,
+    /// Bytes of the newest reply; `None`: there was none.
+    pub newest_bytes: Option<usize>,
+    /// The lower bound of `newest_bytes`. It is raised for a while after a reply was refused.
+    pub(crate) expected_bytes_min: usize,
+    /// Its part of the bytes of long replies that its core awaits.
+    pub(crate) awaited_long_bytes: usize,
+    /// The size of its recent replies with a whole collection, if there were any.
+    pub(crate) collection_bytes: Option<usize>,
+    pub(crate) takes: takes::Takes,
+    /// When its client last took something, began to be owed something, or was suspected to take nothing.
+    pub taken_at: Mono,
+    /// When the host last checked whether its client reads.
+    pub(crate) probed_at: Mono,
+    /// How far it has come.
+    pub phase: Phase,
+    /// Whether the host was asked to stop receiving.
+    pub paused: bool,
+    /// Since when more is left untaken than the soft limit allows, if it is.
+    pub above_soft_since: Option<Mono>,
+    /// Whether it will be looked at for that.
+    pub suspected: bool,
+    /// Whether nothing more shall reach its client, not even what was sent.
+    pub cut: bool,
+    /// Whether the peer will send no more.
+    pub ended: bool,
+    /// Whether `input` holds commands that must wait.
+    pub stalled: bool,
+    /// Whether it stands in the backlog of its core.
+    pub in_backlog: bool,
+    /// Whether it stands in the line of those that go on next.
+    pub queued: bool,
+    /// Whether they wait until everything owed has left.
+    pub barrier: bool,
+    /// Whether it is shown what all clients send.
+    pub monitoring: Monitoring,
+    /// Why nothing more of it is carried out, if so.
+    pub halt: Option<Halt>,
+    /// Whether it stands in the list of connections to be settled at the end of this turn.
+    pub listed: bool,
+    /// The [lanes](lane) of all groups that it ever wrote to.
+    pub lanes: u64,
+    written: Vec<Written>,
+    /// Its unanswered reads, on a member of a cluster.
+    pub(crate) reads: PendingReads,
+    /// Set while its reads may go to replicas.
+    pub(crate) replica_reads: Option<Box<ReplicaReads>>,
+    /// What MULTI has queued and WATCH has seen.
+    pub(crate) transaction: Option<Box<Transaction>>,
+    /// Set if the next command must wait until every earlier one is answered.
+    pub(crate) fence: Option<Fence>,
+    /// When its commands stop waiting for the node's lease on its users.
+    pub(crate) lease_deadline: Option<Mono>,
+    /// Whether its client has gone, while commands that it had sent still run.
+    pub(crate) is_lost: bool,
+    /// The order of its pipeline.
+    pub(crate) order: order::Order,
+    /// Its subscriptions, if it has any.
+    pub(crate) subscribed: Option<Box<super::subscriptions::Subscribed>>,
+}
+
+/// Holds back the next command of a connection.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Fence {
+    /// The database that an outstanding EXEC has selected, once it has succeeded.
+    pub selected: Option<Rc<Cell<Option<u8>>>>,
+    /// The names that the client gets in that case.
+    pub names: Option<Box<ClientNames>>,
+    /// Whether only jobs of the coordinator are outstanding, so that further jobs may follow them.
+    pub admits_jobs: bool,
+    /// The other core that has all its outstanding commands, which are scripts, and their bytes.
+    pub shipped: Option<(pinion_state::CoreId, usize)>,
+}
+
+/// What CLIENT SETNAME and CLIENT SETINFO set.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientNames([Vec<u8>; 3]);
+
+impl ClientNames {
+    pub fn of(client: &Client) -> Self {
+        Self([&client.name, &client.library, &client.library_version].map(Vec::clone))
+    }
+
+    pub fn swap(&mut self, client: &mut Client) {
+        let own = [&mut client.name, &mut client.library, &mut client.library_version];
+        self.0.iter_mut().zip(own).for_each(|(held, own)| std::mem::swap(held, own));
+    }
+}
+
+/// One of 64 bits, by which a connection remembers a group.
+#[must_use]
+pub const fn lane(group: GroupId) -> u64 {
+    1 << (group.0 % u64::BITS)
+}
+
+impl Connection {
+    /// A fresh connection.
+    #[must_use]
+    pub fn new(id: ConnId, session: Session) -> Self {
+        Self {
+            id,
+            session,
+            parser: Parser::new(),
+            input: Vec::new(),
+            input_need: 0,
+            window_bytes: 0,
+            discard_until: None,
+            arrivals: Arrivals::default(),
+            socket_waits: SocketWaits::default(),
+            ring: ReplyRing::default(),
+            out: Vec::new(),
+            unsent_bytes: 0,
+            excused_bytes: 0,
+            watched: false,
+            arrears: None,
+            probation_bytes: PROBATION_BYTES,
+            newest_bytes: None,
+            expected_bytes_min: 0,
+            awaited_long_bytes: 0,
+            collection_bytes: None,
+            takes: takes::Takes::default(),
+            taken_at: Mono::default(),
+            probed_at: Mono::default(),
+            phase: Phase::Open,
+            paused: false,
+            above_soft_since: None,
+            suspected: false,
+            cut: false,
+            ended: false,
+            stalled: false,
+            in_backlog: false,
+            queued: false,
+            barrier: false,
+            monitoring: Monitoring::No,
+            halt: None,
+            listed: false,
+            lanes: 0,
+            written: Vec::new(),
+            reads: PendingReads::default(),
+            replica_reads: None,
+            transaction: None,
+            fence: None,
+            lease_deadline: None,
+            is_lost: false,
+            order: order::Order::default(),
+            subscribed: None,
+        }
+    }
+
+    /// What the client understands at this point of its stream.
+    #[must_use]
+    pub const fn protocol(&self) -> Protocol {
+        self.session.client.protocol
+    }
+
+    /// Whether another command may be taken in now.
+    #[must_use]
+    pub fn may_parse(&self, crowded: bool) -> bool {
+        self.phase == Phase::Open
+            && self.halt.is_none()
+            && self.ring.len() < pending_max(crowded)
+            && !self.awaits_first()
+            && (self.expected_bytes() < self.unsent_max(crowded) || planted::is("replies-never-pause"))
+    }
+
+    /// Whether a connection that was stopped at a bound is far enough below it.
+    #[must_use]
+    pub fn may_resume(&self, crowded: bool) -> bool {
+        self.ring.len() <= pending_max(crowded) / 2
+            && !self.awaits_first()
+            && self.expected_bytes() <= self.unsent_max(crowded) / 2
+    }
+
+    /// Whether commands that had to wait may be parsed now.
+    #[must_use]
+    pub fn may_go_on(&self, crowded: bool) -> bool {
+        self.halt.is_none() && if self.barrier { self.ring.is_empty() } else { self.may_resume(crowded) }
+    }
+
+    /// Whether nothing more shall be received for now. The end of a client that waits shall be noticed, as long as little
+    /// has come from it.
+    #[must_use]
+    pub fn must_pause(&self, crowded: bool) -> bool {
+        let ahead_bytes_max = match self.halt {
+            Some(_) => Some(HALTED_INPUT_BYTES_MAX),
+            None => (self.queued || !crowded).then_some(AHEAD_INPUT_BYTES_MAX),
+        };
+        ahead_bytes_max.is_none_or(|most| self.input.len() > most)
+            && (self.stalled || !self.may_parse(crowded))
+    }
+
+    /// Whether it waits for a client that has gone to take replies.
+    pub(crate) fn is_lost_and_full(&self, crowded: bool) -> bool {
+        self.is_lost && self.ring.is_empty() && !self.may_resume(crowded)
+    }
+
+    /// Whether its queued jobs should wait until its client has read more.
+    pub(crate) fn has_much_unread(&self) -> bool {
+        self.unsent_bytes + self.out.len() - self.excused_bytes >= UNSENT_BYTES_MAX
+            && !self.is_lost
+            && !self.is_gone()
+    }
+
+    /// Whether its client has yet to show that it reads.
+    #[must_use]
+    pub const fn is_on_probation(&self) -> bool {
+        self.probation_bytes > 0
+    }
+
+    /// Reply bytes that its client may leave untaken.
+    const fn unsent_max(&self, crowded: bool) -> usize {
+        match (crowded, self.is_on_probation()) {
+            (true, _) => UNSENT_BYTES_CROWDED,
+            (false, true) => UNSENT_BYTES_PROBATION,
+            (false, false) => UNSENT_BYTES_MAX,
+        }
+    }
+
+    /// Whether nobody is there for whom anything would be done.
+    #[must_use]
+    pub const fn is_gone(&self) -> bool {
+        matches!(self.phase, Phase::Closing) || self.ring.is_abandoned()
+    }
+
+    /// Begins the next command: what it is counted for. It is answered if the client wants that.
+    pub fn begin(&mut self, label: Label) {
+        self.ring.begin(label);
+        let answered = self.session.client.replies.take_next();
+        self.ring.mute(!answered);
+    }
+
+    /// The bytes of its unparsed input and of its transaction.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.input.len() + self.transaction.as_deref().map_or(0, Transaction::held_bytes)
+    }
+
+    /// Lifts the fence if every earlier command is answered. Returns whether the next one may begin.
+    #[cold]
+    pub(crate) fn pass_fence(&mut self) -> bool {
+        if let Some(fence) = self.fence.take_if(|_| self.ring.is_empty())
+            && let Some(database) = fence.selected.and_then(|selected| selected.get())
+        {
+            self.session.client.database = database;
+            fence.names.into_iter().for_each(|mut names| names.swap(&mut self.session.client));
+        }
+        self.fence.is_none()
+    }
+
+    /// Bytes of replies that the client has not taken.
+    #[must_use]
+    pub fn reply_bytes(&self) -> usize {
+        self.unsent_bytes + self.out.len() + self.ring.early_bytes()
+    }
+
+    /// The same with those that reads are expected to come to, and without those that are excused.
+    fn expected_bytes(&self) -> usize {
+        self.reply_bytes() + self.ring.awaited_bytes() - self.excused_bytes
+    }
+
+    /// Notes that its client has taken something, and that sends of so many bytes have ended with it.
+    pub fn took(&mut self, bytes: usize, now: Mono) {
+        self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
+        self.probation_bytes = self.probation_bytes.saturating_sub(bytes);
+        self.taken_at = now;
+        let was_excused = std::mem::take(&mut self.excused_bytes) > 0;
+        if self.unsent_bytes <= UNSENT_BYTES_MAX {
+            self.arrears = None;
+        } else if self.arrears.map_or(was_excused, |arrears| self.unsent_bytes <= arrears.bytes / 2) {
+            self.arrears = Some(Arrears { since: now, bytes: self.unsent_bytes });
+        }
+    }
+
+    /// Lets more replies be made, as if its client had taken those that there are.
+    pub const fn excuse(&mut self) {
+        self.excused_bytes = self.unsent_bytes;
+        if let Some(arrears) = &mut self.arrears {
+            arrears.bytes = self.unsent_bytes;
+        }
+    }
+
+    /// Whether it and its client may wait for each other: the one to send, the other until replies are taken.
+    #[must_use]
+    pub const fn may_be_deadlocked(&self) -> bool {
+        self.paused && self.unsent_bytes > self.excused_bytes && matches!(self.phase, Phase::Open)
+    }
+
+    /// Whether its first read is under way: how long its replies are shows when that is answered.
+    const fn awaits_first(&self) -> bool {
+        self.newest_bytes.is_none() && self.ring.awaited_bytes() > 0
+    }
+
+    /// Whether its commands may have long replies: the newest had one, or there was none yet.
+    #[must_use]
+    pub fn asks_for_long(&self) -> bool {
+        self.newest_bytes.unwrap_or(UNKNOWN_BYTES) >= LONG_BYTES
+    }
+
+    /// Notes that its newest command reads. Answers how many bytes the reply is expected to have, if that was not known before.
+    pub fn expect_reply(&mut self) -> usize {
+        let bytes = self.newest_bytes.unwrap_or(UNKNOWN_BYTES);
+        if self.ring.expect(bytes) { bytes } else { 0 }
+    }
+
+    /// Notes a write: command number `position - 1` of the batch that flies as `flight`.
+    pub fn wrote(&mut self, group: GroupId, turn: u64, flight: u32, position: u32) {
+        self.lanes |= lane(group);
+        match self.written.iter_mut().find(|written| written.group == group) {
+            Some(written) => {
+                let unanswered = written.unanswered + 1;
+                *written = Written { group, unanswered, turn, flight, position };
+            }
+            None => self.written.push(Written { group, unanswered: 1, turn, flight, position }),
+        }
+    }
+
+    /// Notes that a write to `group` was answered.
+    pub fn write_answered(&mut self, group: GroupId) {
+        let Some(index) = self.written.iter().position(|written| written.group == group) else { return };
+        self.written[index].unanswered -= 1;
+        if self.written[index].unanswered == 0 {
+            self.written.swap_remove(index);
+        }
+    }
+
+    /// Whether a write is not answered yet.
+    #[must_use]
+    pub const fn awaits_writes(&self) -> bool {
+        !self.written.is_empty()
+    }
+
+    /// What a read of `group` must wait for, so that it sees this connection's earlier writes there.
+    #[must_use]
+    pub fn read_after(&self, group: GroupId, turn: u64) -> After {
+        match self.written.iter().find(|written| written.group == group) {
+            None => After::Nothing,
+            Some(written) if written.turn == turn => {
+                After::Batch { flight: written.flight, position: written.position }
+            }
+            Some(_) => After::Earlier,
+        }
+    }
+
+    /// What must hold.
+    ///
+    /// # Panics
+    /// When it does not.
+    pub fn check(&self) {
+        self.ring.check();
+        assert!(self.written.iter().all(|written| written.unanswered > 0));
+        assert!(self.excused_bytes <= self.unsent_bytes);
+        assert!(self.awaited_long_bytes <= self.ring.awaited().filter(|&bytes| bytes >= LONG_BYTES).sum());
+        assert!(!(self.paused && self.is_on_probation()), "probation keeps a client from sending");
+        assert!(self.ring.len() <= PENDING_REPLIES_MAX, "more commands were taken in than may wait");
+    }
+}
+
+const fn pending_max(crowded: bool) -> usize {
+    if crowded { PENDING_REPLIES_CROWDED } else { PENDING_REPLIES_MAX }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use pinion_command::Client;
+    use pinion_command::acl::Users;
+
+    use super::*;
+
+    fn connection() -> Connection {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1)).into();
+        let client = Client::new(1, &Users::default());
+        Connection::new(ConnId { slot: 0, generation: 0 }, Session::new(client, address, address, 0))
+    }
+
+    #[test]
+    fn a_read_waits_for_the_last_write_of_its_group() {
+        let mut conn = connection();
+        let (a, b) = (GroupId(16), GroupId(17));
+        assert_eq!(conn.read_after(a, 1), After::Nothing);
+        conn.wrote(a, 1, 5, 1);
+        conn.wrote(a, 1, 5, 4);
+        assert_eq!(conn.read_after(a, 1), After::Batch { flight: 5, position: 4 });
+        assert_eq!(conn.read_after(b, 1), After::Nothing);
+        assert_eq!(conn.read_after(a, 2), After::Earlier);
+        conn.write_answered(a);
+        assert_eq!(conn.read_after(a, 2), After::Earlier);
+        conn.write_answered(a);
+        assert_eq!(conn.read_after(a, 2), After::Nothing);
+    }
+}

@@ -1,0 +1,177 @@
+//! What a connection remembers to keep its pipelined commands in order.
+
+use pinion_cluster::waiter::Place;
+use pinion_command::Label;
+use pinion_io::{Mono, planted};
+
+use super::{Connection, Phase};
+
+pub const EARLIER_COMMAND_FAILED: &str =
+    "TRYAGAIN not executed, because an earlier command of this pipeline failed: repeat both";
+/// A stream of commands that never ends forgets a failure this long after its error has left.
+const FAILURE_KEPT_MS: u64 = 1_000;
+/// A failed pipeline has ended once less than [`QUIET_BYTES`] have arrived in this many milliseconds.
+const QUIET_MS: u64 = 50;
+const QUIET_BYTES: usize = 4 << 10;
+
+/// Consecutive commands of one run may be outstanding together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Run {
+    /// The command overlaps with no other.
+    #[default]
+    Alone,
+    /// Plain commands with this name, in the relaxed mode. Each group keeps their order.
+    Relaxed(Label),
+    /// Reads in a replica read mode, which keeps the order per key.
+    ReplicaReads,
+    /// PUBLISH and SPUBLISH. The bus keeps their order.
+    Messages,
+    /// Commands that inspect or change the server.
+    Admin,
+    /// The requests on the link of a gateway. They come from different clients.
+    Gateway,
+}
+
+/// Whether a command of a pipeline has ended in an [outage](is_outage).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Failed {
+    #[default]
+    None,
+    /// Only commands of the current relaxed run have. The rest of that run may still succeed.
+    InRelaxedRun,
+    /// All later writes are refused.
+    Pipeline,
+}
+
+/// The order of one connection.
+#[derive(Default)]
+pub struct Order {
+    /// The choice of PINION ORDER.
+    pub is_strict: Option<bool>,
+    /// The run of the last command that has begun.
+    pub run: Run,
+    /// Whether the next command has waited for the earlier ones.
+    pub has_waited: bool,
+    /// This many further commands run as jobs, even if none of them needs to.
+    pub batch_credit: u8,
+    pub failed: Failed,
+    last_failure: Failure,
+    /// When the failed pipeline ends, unless more of it arrives. `None` while nothing has followed the failure.
+    quiet_at: Option<Mono>,
+    /// The bytes of the commands that have followed since `quiet_at` was set.
+    later_bytes: usize,
+}
+
+/// How far the error of a failed command has come.
+#[derive(Clone, Copy, Default)]
+enum Failure {
+    #[default]
+    None,
+    /// It waits for earlier replies.
+    Unsent(Place),
+    /// The client may know of it since `at`. So much of the input that was held then is still unparsed.
+    Sent { at: Mono, earlier_bytes: usize },
+}
+
+impl Order {
+    /// Whether the current pipeline has waited, runs as jobs or has failed.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.has_waited || self.batch_credit > 0 || self.failed != Failed::None
+    }
+
+    /// Notes a command of `run` that follows a failure. Returns whether it must not write.
+    pub fn follow_failure(&mut self, run: Run, bytes: usize) -> bool {
+        self.later_bytes += bytes;
+        if !self.continues(run) {
+            self.failed = Failed::Pipeline;
+        }
+        self.failed == Failed::Pipeline && run != Run::Gateway && !planted::is("failed-write-ignored")
+    }
+
+    /// Notes that so many bytes of held input were parsed.
+    #[inline]
+    pub const fn note_parsed(&mut self, bytes: usize) {
+        if let Failure::Sent { earlier_bytes, .. } = &mut self.last_failure {
+            *earlier_bytes = earlier_bytes.saturating_sub(bytes);
+        }
+    }
+
+    /// Whether a command of `run` may overlap with the last one.
+    #[inline]
+    pub fn continues(&self, run: Run) -> bool {
+        run != Run::Alone && run == self.run
+    }
+}
+
+/// Whether a command may change keys.
+pub fn may_write(label: Label) -> bool {
+    label.spec().is_some_and(|spec| {
+        spec.has_flag("write") || matches!(spec.name, "exec" | "eval" | "evalsha" | "fcall")
+    })
+}
+
+/// Whether an error is one that Redis would not have returned, so that the client has not planned for it.
+pub fn is_outage(error: &[u8]) -> bool {
+    const CODES: [&[u8]; 7] =
+        [b"TOOLONG ", b"TRYAGAIN ", b"UNKNOWN ", b"NOSPACE ", b"CLUSTERDOWN ", b"IOERR ", b"TIMEOUT "];
+    let error = error.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(error);
+    CODES.iter().any(|code| error.starts_with(code)) && !error.starts_with(EARLIER_COMMAND_FAILED.as_bytes())
+}
+
+impl Connection {
+    /// Whether a write that follows `place` in the pipeline has begun.
+    pub(crate) fn has_write_after(&self, place: Place) -> bool {
+        self.order.run != Run::Gateway && self.ring.labels_after(place).any(may_write)
+    }
+
+    /// Notes a command that has ended in an [outage](is_outage). A read counts too, because a later write may
+    /// delete what it should have returned.
+    #[cold]
+    pub(crate) fn note_outage(&mut self, label: Label, place: Place) {
+        let Order { run, failed, last_failure, later_bytes, .. } = &mut self.order;
+        *later_bytes += usize::from(*failed != Failed::None);
+        // Behind a fence, jobs of other runs may have followed.
+        let is_in_run = *run == Run::Relaxed(label) && self.fence.is_none() && *failed != Failed::Pipeline;
+        *failed = if is_in_run { Failed::InRelaxedRun } else { Failed::Pipeline };
+        *last_failure = Failure::Unsent(place);
+    }
+
+    /// Forgets the pipeline once it has ended, so that the client can repeat one that has failed.
+    ///
+    /// The rest of a failed pipeline may still be on its way. This then returns when to look again, and the
+    /// caller withholds the last byte of output. So a client cannot repeat its pipeline too early.
+    #[cold]
+    pub(crate) fn end_pipeline(&mut self, now: Mono) -> Option<Mono> {
+        let (is_drained, is_unread) = (self.input.is_empty() && !self.paused, self.may_be_deadlocked());
+        let order = &mut self.order;
+        if is_drained && self.ring.is_empty() {
+            (order.has_waited, order.batch_credit) = (false, 0);
+        }
+        if order.failed == Failed::None {
+            return None;
+        }
+        if self.paused || order.later_bytes > order.quiet_at.map_or(0, |_| QUIET_BYTES) {
+            (order.quiet_at, order.later_bytes) = (Some(now.plus_millis(QUIET_MS)), 0);
+        }
+        let quiet_at = order.quiet_at.filter(|&at| now < at && self.phase == Phase::Open && !self.ended);
+        match order.last_failure {
+            Failure::Unsent(place) if self.ring.label_of(place).is_some() => return None,
+            // A client that does not read has not seen the error.
+            Failure::Sent { .. } if !is_unread => {}
+            _ => order.last_failure = Failure::Sent { at: now, earlier_bytes: self.input.len() },
+        }
+        // A connection that many callers share may never be quiet.
+        let is_old = matches!(order.last_failure, Failure::Sent { at, earlier_bytes: 0 } if now >= at.plus_millis(FAILURE_KEPT_MS));
+        if !is_old && (quiet_at.is_some() || !is_drained) {
+            return quiet_at;
+        }
+        (order.failed, order.last_failure) = (Failed::None, Failure::None);
+        (order.quiet_at, order.later_bytes) = (None, 0);
+        // The coordinator forgets the failure only at a job that follows no other.
+        if let Some(fence) = &mut self.fence {
+            (fence.admits_jobs, fence.shipped) = (false, None);
+        }
+        None
+    }
+}

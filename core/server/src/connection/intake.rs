@@ -1,0 +1,386 @@
+//! Parses client input and passes each command to the [`Server`].
+//!
+//! Commands are parsed in place in the receive buffer. Input is copied only if a command is
+//! incomplete or must wait. A connection waits when it reaches one of its own limits or the
+//! [per-turn budget](super::portion), and resumes in first-in, first-out order.
+
+use std::collections::VecDeque;
+
+use pinion_io::{Mono, planted};
+use pinion_protocol::resp::{Arguments, Limits, Next, Request};
+use pinion_runtime::ConnId;
+use pinion_runtime::budget::ledger::Budgets;
+
+use super::Connections;
+use super::allowance::Allowance;
+use super::conn::Phase;
+use super::oversize::INPUT_FLOOR_BYTES;
+use super::portion::{LONG_REPLY_BYTES_MAX, Made, Portion};
+
+/// Names of closed connections that the backlog may hold, beyond one for each that stands.
+const BACKLOG_SLACK: usize = 64;
+/// Room for incomplete input that a connection keeps while it has none.
+const INPUT_BYTES_KEPT: usize = 1 << 10;
+/// The line for long replies is stuck once it has stood still for this many milliseconds.
+const LONG_LINE_WAIT_MS: u64 = 250;
+
+/// What the parser does after a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flow {
+    /// Parse the next command.
+    Next,
+    /// Parse this command again after all earlier replies of the connection were sent.
+    Wait,
+}
+
+/// Executes the commands that the intake parses.
+pub trait Server {
+    /// The connections whose input is parsed.
+    fn connections(&mut self) -> &mut Connections;
+
+    /// Starts one command.
+    fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow;
+
+    /// Executes the queued reads of this core's groups, which reveals the sizes of their replies.
+    fn execute_reads(&mut self);
+}
+
+/// The parser state of one core, and the connections whose input waits.
+pub struct Intake {
+    /// What this turn has used of its budget.
+    pub portion: Portion,
+    arguments: Arguments,
+    /// Connections whose input had to wait. Some may have resumed since.
+    pub backlog: Vec<ConnId>,
+    /// Connections that may resume, oldest first. A turn does not scan the whole backlog.
+    pub line: VecDeque<ConnId>,
+    /// The same for connections with long replies.
+    pub long_line: VecDeque<ConnId>,
+    /// When that line counts as stuck.
+    pub(crate) stuck_at: Option<Mono>,
+    /// This many connections at its front were in it when it got stuck. Their reads do not count as awaited.
+    released: usize,
+    /// Whether the connection being parsed came from one of these queues.
+    resuming: bool,
+    /// Whether the core was overloaded since the last scan of the backlog.
+    pub was_crowded: bool,
+    /// The memory reserved for incomplete commands.
+    pub partial_commands: Allowance,
+    /// Set while the host rations receives.
+    pub(super) rationed_until: Option<Mono>,
+    /// The held input that is being parsed. It is taken out of its connection meanwhile.
+    pub parsed_bytes: usize,
+    /// Whether no input follows the request that is being dispatched.
+    is_last_request: bool,
+    /// A connection may send this much before it waits for its writes. They then fit well into the
+    /// half of the proposal memory within which a core accepts any write.
+    pub window_bytes_max: usize,
+    /// The last connection that had to wait at the end of its window.
+    pub waiting_writer: Option<ConnId>,
+    /// The size limit of one argument.
+    value_bytes_max: usize,
+}
+
+impl Intake {
+    pub fn new(budgets: &Budgets, value_bytes_max: usize) -> Self {
+        Self {
+            portion: Portion::default(),
+            arguments: Arguments::new(),
+            backlog: Vec::new(),
+            line: VecDeque::new(),
+            long_line: VecDeque::new(),
+            stuck_at: None,
+            released: 0,
+            resuming: false,
+            was_crowded: false,
+            partial_commands: Allowance::new(budgets.partial_commands.lease()),
+            rationed_until: None,
+            parsed_bytes: 0,
+            is_last_request: false,
+            waiting_writer: None,
+            window_bytes_max: budgets.proposals.lease().bytes() / 4,
+            value_bytes_max,
+        }
+    }
+}
+
+/// Parses bytes that arrived at `ticks`, and keeps those that must wait.
+pub fn receive(server: &mut impl Server, conn: ConnId, bytes: &[u8], ticks: u64) {
+    let conns = server.connections();
+    conns.router.counters.input_bytes += bytes.len() as u64;
+    let Some(connection) = conns.router.conns.get_mut(conn) else { return };
+    connection.session.active_ms = conns.now.mono.0 / 1_000_000;
+    if connection.phase != Phase::Open {
+        return;
+    }
+    connection.window_bytes += bytes.len();
+    let connection = if connection.window_bytes > conns.intake.window_bytes_max {
+        conns.end_window(conn);
+        conns.router.conns.get_mut(conn).expect("it was just there")
+    } else {
+        connection
+    };
+    if connection.stalled {
+        connection.arrivals.came_behind(connection.input.len(), ticks);
+        connection.input.extend_from_slice(bytes);
+        conns.router.counters.input_held_bytes += bytes.len() as u64;
+        return conns.router.list(conn);
+    }
+    connection.arrivals.begin(ticks);
+    if !connection.input.is_empty() {
+        connection.input.extend_from_slice(bytes);
+        conns.router.counters.input_held_bytes += bytes.len() as u64;
+        return take_in_held(server, conn);
+    }
+    let consumed = parse(server, conn, bytes);
+    let conns = server.connections();
+    let rest = &bytes[consumed..];
+    if let Some(connection) = conns.router.conns.get_mut(conn)
+        && connection.phase == Phase::Open
+        && !rest.is_empty()
+    {
+        // An incomplete command is copied once: there is room for all of it from the beginning.
+        let whole = if connection.input_need > rest.len() { connection.input_need } else { rest.len() };
+        connection.input.reserve(whole.min(2 * INPUT_FLOOR_BYTES + rest.len()));
+        connection.input.extend_from_slice(rest);
+        conns.router.counters.input_held_bytes += rest.len() as u64;
+        conns.bound_input(conn);
+    }
+}
+
+/// Parses what a connection holds, as far as it may.
+fn take_in_held(server: &mut impl Server, conn: ConnId) {
+    let conns = server.connections();
+    let Some(connection) = conns.router.conns.get_mut(conn) else { return };
+    if connection.input.len() < connection.input_need {
+        return conns.bound_input(conn);
+    }
+    let mut input = std::mem::take(&mut connection.input);
+    conns.intake.parsed_bytes = input.len();
+    let consumed = parse(server, conn, &input);
+    let conns = server.connections();
+    conns.intake.parsed_bytes = 0;
+    let Some(connection) = conns.router.conns.get_mut(conn) else { return };
+    if connection.phase == Phase::Open {
+        conns.router.counters.input_held_bytes -= consumed as u64;
+        input.drain(..consumed);
+        connection.arrivals.drain(consumed);
+        connection.order.note_parsed(consumed);
+        if input.is_empty() && input.capacity() > INPUT_BYTES_KEPT {
+            input = Vec::new();
+        }
+        connection.input = input;
+        conns.bound_input(conn);
+    } else {
+        conns.router.counters.input_held_bytes -= input.len() as u64;
+    }
+}
+
+/// Parses commands and dispatches each. Answers how many bytes are done with.
+fn parse(server: &mut impl Server, conn: ConnId, bytes: &[u8]) -> usize {
+    let mut arguments = std::mem::take(&mut server.connections().intake.arguments);
+    let consumed = parse_with(server, conn, bytes, &mut arguments);
+    server.connections().intake.arguments = arguments;
+    consumed
+}
+
+fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arguments: &mut Arguments) -> usize {
+    let mut at = 0;
+    loop {
+        if server.connections().intake.portion.wants_look() {
+            server.execute_reads();
+        }
+        let conns = server.connections();
+        let (crowded, awaited_bytes) = (conns.router.is_crowded(), conns.router.awaited_bytes());
+        let Some(connection) = conns.router.conns.get_mut(conn) else { return bytes.len() };
+        if connection.phase != Phase::Open {
+            return bytes.len();
+        }
+        if at == bytes.len() {
+            connection.input_need = 0;
+            return at;
+        }
+        if !connection.may_parse(crowded) {
+            return conns.stall(conn, at);
+        }
+        let is_full = if connection.asks_for_long() {
+            // A new request does not overtake the connections that are waiting.
+            (!conns.intake.resuming && !conns.intake.long_line.is_empty())
+                || conns.intake.portion.is_full_of_long(conns.router.made, awaited_bytes)
+        } else {
+            conns.intake.portion.is_full(conns.router.made)
+        };
+        if is_full {
+            conns.queue(conn);
+            return conns.stall(conn, at);
+        }
+        conns.intake.portion.take(connection);
+        let limits = Limits {
+            authenticated: connection.session.client.identity.is_authenticated(),
+            bulk_bytes_max: conns.intake.value_bytes_max,
+        };
+        let next = connection.parser.next(&bytes[at..], arguments, &limits);
+        if let Next::Request { consumed, .. } = &next {
+            connection.arrivals.reach(at + consumed);
+            conns.intake.is_last_request = at + consumed == bytes.len();
+        }
+        match next {
+            Next::Request { request, consumed } => match server.dispatch(conn, request) {
+                Flow::Next => at += consumed,
+                Flow::Wait => {
+                    let conns = server.connections();
+                    if let Some(connection) = conns.router.conns.get_mut(conn) {
+                        connection.barrier = true;
+                    }
+                    return conns.stall(conn, at);
+                }
+            },
+            Next::Incomplete { consumed, need } => {
+                connection.input_need = need;
+                return at + consumed;
+            }
+            Next::Broken { error } => {
+                conns.refuse_input(conn, |encoder| encoder.protocol_error(error));
+                if error.is_size_limit() {
+                    conns.discard_input(conn);
+                }
+                return bytes.len();
+            }
+        }
+    }
+}
+
+/// Goes on with connections that had to wait.
+pub fn resume_backlog(server: &mut impl Server) {
+    let conns = server.connections();
+    let relieved = !conns.router.is_crowded() && std::mem::take(&mut conns.intake.was_crowded);
+    if relieved || conns.intake.backlog.len() > 2 * conns.router.conns.len() + BACKLOG_SLACK {
+        conns.look_at_backlog();
+    }
+    if conns.intake.stuck_at.take_if(|at| *at <= conns.now.mono).is_some() {
+        conns.release_long_line();
+    }
+    // What is left awaited is owed by others: what has just come takes nothing from those who wait.
+    server.execute_reads();
+    server.connections().begin_portion();
+    for _ in 0..server.connections().intake.line.len() {
+        let conns = server.connections();
+        if conns.intake.portion.is_full(conns.router.made) {
+            break;
+        }
+        let next = conns.intake.line.pop_front();
+        next.into_iter().for_each(|conn| resume(server, conn));
+    }
+    server.connections().intake.portion.go_on_with_long();
+    for _ in 0..server.connections().intake.long_line.len() {
+        let conns = server.connections();
+        if conns.intake.portion.is_full_of_long(conns.router.made, conns.router.awaited_bytes()) {
+            break;
+        }
+        let Some(conn) = conns.intake.long_line.pop_front() else { break };
+        conns.intake.stuck_at =
+            conns.intake.long_line.front().map(|_| conns.now.mono.plus_millis(LONG_LINE_WAIT_MS));
+        resume(server, conn);
+        let conns = server.connections();
+        if conns.intake.released > 0 {
+            conns.intake.released -= 1;
+            conns.router.forget_awaited(conn);
+        }
+    }
+}
+
+fn resume(server: &mut impl Server, conn: ConnId) {
+    let conns = server.connections();
+    let crowded = conns.router.is_crowded();
+    conns.intake.was_crowded |= crowded;
+    let Some(connection) = conns.router.conns.get_mut(conn) else { return };
+    connection.queued = false;
+    if connection.phase != Phase::Open || !connection.stalled || !connection.may_go_on(crowded) {
+        return;
+    }
+    connection.stalled = false;
+    if std::mem::take(&mut connection.barrier) {
+        connection.window_bytes = connection.input_bytes();
+    } else if connection.window_bytes > conns.intake.window_bytes_max && conns.end_window(conn) {
+        return;
+    }
+    conns.router.list(conn);
+    conns.intake.resuming = true;
+    take_in_held(server, conn);
+    server.connections().intake.resuming = false;
+}
+
+impl Connections {
+    /// Leaves the rest of a connection's input for a later turn.
+    pub(super) fn stall(&mut self, conn: ConnId, consumed: usize) -> usize {
+        if let Some(connection) = self.router.conns.get_mut(conn) {
+            connection.input_need = 0;
+            connection.stalled = true;
+            if !std::mem::replace(&mut connection.in_backlog, true) {
+                self.intake.backlog.push(conn);
+            }
+        }
+        self.router.list(conn);
+        consumed
+    }
+
+    /// The length of the held input that is being parsed.
+    pub const fn parsed_bytes(&self) -> usize {
+        self.intake.parsed_bytes
+    }
+
+    /// Whether the current command has arrived outside a pipeline.
+    pub fn is_lone_command(&self, conn: ConnId) -> bool {
+        self.intake.is_last_request && !self.is_owed(conn)
+    }
+
+    pub fn begin_portion(&mut self) {
+        self.intake.portion.begin();
+        self.router.made = Made::default();
+    }
+
+    /// Lets a connection that had to wait go on when those before it have.
+    pub fn queue(&mut self, conn: ConnId) {
+        if let Some(connection) = self.router.conns.get_mut(conn)
+            && !std::mem::replace(&mut connection.queued, true)
+        {
+            if connection.asks_for_long() {
+                self.intake.long_line.push_back(conn);
+                self.intake.stuck_at.get_or_insert(self.now.mono.plus_millis(LONG_LINE_WAIT_MS));
+            } else {
+                self.intake.line.push_back(conn);
+            }
+        }
+    }
+
+    /// Stops waiting for the long replies so far, because their group may be unavailable. A member also admits the
+    /// whole line, if it can repeat the reads whose replies do not fit.
+    #[cold]
+    fn release_long_line(&mut self) {
+        if planted::is("stuck-reads-block-others") {
+            return;
+        }
+        self.router.forget_all_awaited();
+        if self.router.flights.retries().is_some_and(|retries| retries.can_rerun_reads()) {
+            self.intake.released = self.intake.long_line.len();
+        }
+    }
+
+    /// Lets everybody in the backlog go on, and forgets who left it.
+    fn look_at_backlog(&mut self) {
+        let mut backlog = std::mem::take(&mut self.intake.backlog);
+        backlog.retain(|&conn| {
+            let Some(connection) = self.router.conns.get_mut(conn) else { return false };
+            connection.in_backlog = connection.stalled && connection.phase == Phase::Open;
+            connection.in_backlog
+        });
+        backlog.iter().for_each(|&conn| self.queue(conn));
+        self.intake.backlog = backlog;
+    }
+
+    /// Whether a waiting connection can continue now. One that waits for other cores continues after their replies.
+    pub fn has_next(&self) -> bool {
+        !self.intake.line.is_empty()
+            || (!self.intake.long_line.is_empty() && self.router.awaited_bytes() < LONG_REPLY_BYTES_MAX)
+    }
+}

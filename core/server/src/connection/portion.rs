@@ -1,0 +1,123 @@
+//! The per-turn budget for client commands. It keeps one long pipeline from delaying other clients.
+//!
+//! A turn has two budgets (portions): one for new input, and one for input left over from earlier
+//! turns. A connection that exceeds the budget joins a first-in, first-out queue. Connections whose
+//! replies are [long](crate::connection::conn::LONG_BYTES) or of unknown size have a separate queue and separate
+//! limits, so they delay only each other.
+//!
+//! | limit | deferred beyond it |
+//! |---|---|
+//! | commands ([`COMMANDS_MAX`]) and reply bytes ([`REPLY_BYTES_MAX`]) | all later commands |
+//! | bytes of long replies, made or awaited ([`LONG_REPLY_BYTES_MAX`]) | commands with long replies |
+//! | bytes that RESTORE unpacks, charged like reply bytes | all later commands |
+//! | BITCOUNT and BITPOS ([`SCANS_MAX`]) | later commands, and requests of sibling cores |
+//! | reply bytes for sibling cores ([`REPLY_BYTES_MAX`]) | later requests of all siblings |
+//!
+//! The size of a reply is known only after the read. So the core executes its own reads every
+//! [`UNSEEN_COMMANDS_MAX`] commands, or sooner if it expects [`UNSEEN_BYTES_MAX`] bytes. It expects
+//! each reply to be as long as the connection's last one.
+
+use pinion_cluster::exchange::execute::{REPLY_BYTES_MAX, SCANS_MAX, is_scan};
+use pinion_io::planted;
+use pinion_state::Read;
+
+use crate::connection::conn::Connection;
+
+/// Commands of a portion.
+pub const COMMANDS_MAX: usize = 2_048;
+/// Of these, what is left for clients with long replies.
+pub const LONG_COMMANDS_MIN: usize = 128;
+/// Commands that one counts for which every core is asked about: INFO takes a tenth of a millisecond.
+const REPORT_COMMANDS: usize = 256;
+/// Bytes of long replies, made or awaited from siblings, after which no more are asked for: everybody waits while they are copied
+/// and sent. Beside 50 clients that asked for 16 MiB each, the p99 of short requests was 11 ms with 512 KiB, 3 to 4 ms with this.
+pub const LONG_REPLY_BYTES_MAX: usize = 128 << 10;
+
+/// Bytes of replies that were made while a portion was taken in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Made {
+    short: usize,
+    long: usize,
+}
+
+impl Made {
+    /// Adds so many bytes, made for somebody of whom long replies were expected, or were not.
+    pub const fn add(&mut self, bytes: usize, expected_long: bool) {
+        *(if expected_long { &mut self.long } else { &mut self.short }) += bytes;
+    }
+}
+
+/// Bytes of replies that are expected before they are made.
+const UNSEEN_BYTES_MAX: usize = 512 << 10;
+/// Commands after which replies are made in any case: so many long ones may come as a surprise.
+pub const UNSEEN_COMMANDS_MAX: usize = 16;
+
+/// The used part of a per-turn budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Portion {
+    commands: usize,
+    unseen_bytes: usize,
+}
+
+impl Portion {
+    /// Adds a command of a connection.
+    #[inline]
+    pub fn take(&mut self, connection: &Connection) {
+        self.commands += 1;
+        self.unseen_bytes += connection.newest_bytes.unwrap_or(0).max(UNSEEN_BYTES_MAX / UNSEEN_COMMANDS_MAX);
+    }
+
+    /// Notes that the command just added asks every core.
+    pub const fn take_report(&mut self) {
+        self.commands += REPORT_COMMANDS;
+    }
+
+    /// Notes that the command just added is this read.
+    #[inline]
+    pub const fn take_read(&mut self, read: &Read<'_>) {
+        if is_scan(read) {
+            self.commands += COMMANDS_MAX / SCANS_MAX;
+        }
+    }
+
+    /// Notes that the command just added made so many bytes of a few.
+    pub const fn take_unpacked(&mut self, bytes: usize) {
+        self.commands += bytes / (REPLY_BYTES_MAX / COMMANDS_MAX);
+    }
+
+    /// Begins the next one of the turn.
+    pub const fn begin(&mut self) {
+        self.commands = 0;
+    }
+
+    /// Goes on to those with long replies: however much others have asked for, there is room for a few.
+    pub const fn go_on_with_long(&mut self) {
+        if self.commands > COMMANDS_MAX - LONG_COMMANDS_MIN {
+            self.commands = COMMANDS_MAX - LONG_COMMANDS_MIN;
+        }
+    }
+
+    /// Whether replies are to be made before more is taken in.
+    #[inline]
+    pub const fn wants_look(&self) -> bool {
+        self.unseen_bytes >= UNSEEN_BYTES_MAX
+    }
+
+    /// Notes that they were.
+    pub const fn look(&mut self) {
+        self.unseen_bytes = 0;
+    }
+
+    /// Whether nothing more is taken in but long replies, when this was made.
+    #[inline]
+    pub fn is_full(&self, made: Made) -> bool {
+        (self.commands >= COMMANDS_MAX || made.short >= REPLY_BYTES_MAX) && !planted::is("turn-without-bound")
+    }
+
+    /// Whether no more long replies are asked for, when this was made and so many bytes are awaited.
+    #[inline]
+    pub fn is_full_of_long(&self, made: Made, awaited_bytes: usize) -> bool {
+        (self.commands >= COMMANDS_MAX || made.long + awaited_bytes >= LONG_REPLY_BYTES_MAX)
+            && !planted::is("turn-without-bound")
+    }
+}

@@ -1,0 +1,75 @@
+//! The kinds of replies that are built from the answers of all cores.
+
+use pinion_command::{Grid, LatencyAsk};
+
+/// What is made of the answers of all cores.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Report {
+    /// PINION STAGES.
+    Stages,
+    /// Something that every core has done: PINION STAGES RESET, PINION FLUSH.
+    Done,
+    /// INFO, with the sections that were asked for.
+    Info(Vec<Vec<u8>>),
+    /// SLOWLOG, PINION SLOWEST.
+    Slowness(Slowness),
+    /// PINION LATENCY, of these families; none: of all.
+    Latency(Vec<Vec<u8>>),
+    /// PINION STORAGE.
+    Storage,
+    /// PINION GROUPS, from this one on.
+    Groups(u32),
+    /// PINION GROUP.
+    Group,
+    /// LATENCY, with its words.
+    Spikes(LatencyAsk, Vec<Vec<u8>>),
+    /// MONITOR: every core knows of the monitor.
+    Monitor,
+    /// CLIENT LIST, KILL, UNBLOCK.
+    Clients(Told),
+    /// Something that every core has done, which is answered with these words.
+    Said(&'static str),
+    /// The same, with this number.
+    Counted(usize),
+    /// ACL LOG.
+    Denials {
+        /// Entries, at most.
+        count: usize,
+    },
+    /// Something that was carried out beside the cores.
+    Chore,
+    /// MEMORY STATS.
+    MemoryStats,
+    /// MEMORY DOCTOR.
+    MemoryDoctor,
+    /// PINION KEYVIZ.
+    HeatMap(Grid),
+}
+
+/// How the answers of all cores about their clients become one reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Told {
+    /// Lines, one behind the other.
+    Lines,
+    /// How many clients were concerned.
+    Count,
+    /// Whether one was: the old form of CLIENT KILL.
+    AnyKilled,
+}
+
+/// What is made of the slow requests of all cores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Slowness {
+    /// SLOWLOG GET.
+    Log {
+        /// Entries, at most.
+        count: usize,
+    },
+    /// SLOWLOG LEN.
+    Len,
+    /// PINION SLOWEST.
+    Slowest {
+        /// Requests, at most.
+        count: usize,
+    },
+}

@@ -1,0 +1,768 @@
+//! The reply router: turns the typed replies of groups into RESP, in the order of each connection.
+//!
+//! ```text
+//! group -> reply -> other core or node: the exchange's responder
+//!                -> flight -> waiter -> scatter-gather request -> reply ring -> send buffer
+//! ```
+//!
+//! The router is the exchange's `Collector`. It also limits reply memory. If the core cannot reserve memory for the
+//! reply to a read, a member runs the read again as a job, and a standalone node refuses it. The reply to
+//! a write or a job goes to the `overflow`.
+
+mod collect;
+mod displaced;
+mod feed;
+mod overflow;
+mod parked;
+mod record;
+mod remote;
+mod reports;
+mod retry;
+mod room;
+mod script;
+mod streamed;
+
+use displaced::Displacements;
+pub(crate) use displaced::Rerun;
+pub(crate) use feed::Committed;
+use feed::Feed;
+use pinion_cluster::exchange::Responder;
+use pinion_cluster::exchange::flight::Flights;
+use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::Waiter;
+use pinion_command::{CommandId, encode};
+use pinion_metrics::counters::Counters;
+use pinion_metrics::tally::Tally;
+use pinion_protocol::resp::Encoder;
+use pinion_runtime::budget::ledger::{Budgets, Transit, Urgency};
+use pinion_runtime::outbox::LARGE_BUFFERS_MAX;
+use pinion_runtime::{ConnId, Outbox};
+use pinion_shard::Copies;
+use pinion_state::{
+    Change, CoreId, Displaced, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo,
+};
+pub use record::Record;
+use record::{LastTurn, Measured, Run};
+
+use super::allowance::Allowance;
+use super::conn::{Connection, Conns, LONG_BYTES, Passed, Sketch, order};
+use super::gathering::{Gatherings, SplitRead, Step};
+use super::parked::{Outcome, Probed};
+use super::portion::Made;
+
+/// Memory that an awaited reply may take: its place, its flight, the read of the disk behind it.
+const AWAITED_BYTES: usize = 2 << 10;
+/// An array is encoded in memory that is kept for the next one, up to so many bytes.
+const SCRATCH_BYTES_MAX: usize = 256 << 10;
+/// Buffers for the replies of a turn that are kept for the next; more are made when they are needed.
+const BUFFERS_MAX: usize = 128;
+/// Replies that may be awaited on any core.
+const AWAITED_MIN: usize = 1 << 10;
+
+/// Replies up to this length are never refused: an error would be no shorter.
+const SHORT_REPLY_BYTES: usize = 256;
+
+/// What counts of a reply that is expected: long ones do.
+const fn long_bytes(expected: usize) -> usize {
+    if expected >= LONG_BYTES { expected } else { 0 }
+}
+
+fn refuse(encoder: &mut Encoder<'_>) {
+    // The words are the same for every command.
+    const ANY: CommandId = CommandId::named("ping").expect("the table has it");
+    encode(ANY, Reply::Error(ReplyError::Overloaded), encoder);
+}
+
+/// A page that a gathering needs next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NextPage {
+    /// The gathering.
+    pub gathering: u32,
+    /// Its part, which names the group.
+    pub part: u32,
+    /// Where the page begins.
+    pub cursor: u64,
+}
+
+/// An array or page of which parts are still to come, back to back.
+struct Open {
+    flight: u32,
+    index: u32,
+    waiter: Waiter,
+    head: HeadKind,
+    next: u32,
+    len: u32,
+    /// Value bytes so far.
+    bytes: usize,
+    /// Why the whole is refused, if it is: an element failed, or the values exceed the budget.
+    refused: Option<ReplyError>,
+}
+
+#[derive(Clone, Copy)]
+enum HeadKind {
+    Array,
+    Page { cursor: u64 },
+}
+
+/// A reply that has left towards its client in this turn.
+struct Left {
+    conn: ConnId,
+    passed: Passed,
+    sketch: Sketch,
+}
+
+/// Routes replies to their recipients, and accounts for the memory that they use.
+pub struct ReplyRouter {
+    core: CoreId,
+    cores: u16,
+    /// The connections of this core.
+    pub conns: Conns,
+    /// The flights of this core.
+    pub flights: Flights<Waiter>,
+    /// Replies in the making.
+    pub gatherings: Gatherings,
+    /// Gatherings whose last part came and that somebody else must encode.
+    pub reports: Vec<u32>,
+    /// Pages to be asked for.
+    pub next_pages: Vec<NextPage>,
+    /// What the leaders of data groups have answered to WAIT; `None`: an error.
+    pub counted: Vec<(u32, Option<Copies>)>,
+    /// What became of the blocking requests of this core's clients.
+    pub(super) parked_outcomes: Vec<(ConnId, Outcome)>,
+    /// The replies to probes, each with the fields of its waiter.
+    pub(super) probed: Vec<(ConnId, u32, u16, Probed)>,
+    /// The replies to the coordinator's requests, by ticket.
+    pub(crate) coordinated: Vec<(u32, OwnedReply)>,
+    /// The cores that should recall their requests from a group of this core.
+    pub(crate) wanted_recalls: Vec<(CoreId, pinion_wal::GroupId)>,
+    /// Split reads that must run again as transactions.
+    pub(crate) outdated_reads: Vec<(ConnId, Waiter, SplitRead)>,
+    /// The requests that came back because their routes were outdated.
+    displaced: Displacements,
+    streamed: streamed::StreamedReplies,
+    /// What was counted.
+    pub counters: Counters,
+    /// The same by command.
+    pub tally: Tally,
+    open: Option<Open>,
+    scratch: Vec<u8>,
+    passed: Vec<Left>,
+    /// The same, counted: empty between turns.
+    runs: Vec<Run>,
+    /// Those of the last turn.
+    measured: Vec<Measured>,
+    last_turn: LastTurn,
+    /// What the ways to followers and their disks took in this turn, in nanoseconds.
+    pub replicated: Vec<[u64; 2]>,
+    /// Connections to which something happened in this turn.
+    listed: Vec<ConnId>,
+    /// Reply bytes that clients have not taken, over all connections.
+    unsent_bytes: usize,
+    /// Reply bytes that were made since the intake began with a portion.
+    pub made: Made,
+    /// Bytes of long replies that are expected, over all connections.
+    awaited_bytes: usize,
+    /// Bytes of elements in gatherings.
+    gathered_bytes: usize,
+    send_buffers: Allowance,
+    overflow: overflow::Overflow,
+    /// Whether the reply that is being delivered is the result of a script.
+    is_script_reply: bool,
+    /// Connections whose reads were throttled in this turn.
+    pub(super) throttled: Vec<ConnId>,
+    /// For connections that are answered next.
+    buffers: Vec<Vec<u8>>,
+    /// For those of them that await many bytes.
+    large_buffers: Vec<Vec<u8>>,
+    /// Whether replies had used up what could be leased for them when the last turn ended.
+    full: bool,
+    /// Whether a reply was refused for replies that clients do not take.
+    pressed: Option<Urgency>,
+    /// Replies to and from sibling cores that were not read yet.
+    pub transit: Transit,
+    /// Replies to other cores and nodes.
+    responder: Responder,
+    /// The input of the pub/sub bus.
+    pub(crate) feed: Feed,
+}
+
+impl ReplyRouter {
+    /// The router of `core`, one of `cores`. Above what can be leased for send buffers, replies with values become errors.
+    #[must_use]
+    pub fn new(core: CoreId, cores: u16, budgets: &Budgets) -> Self {
+        let awaited_max = (budgets.proposals.lease().bytes() / AWAITED_BYTES).max(AWAITED_MIN);
+        Self {
+            core,
+            cores,
+            conns: Conns::default(),
+            flights: Flights::new(awaited_max),
+            gatherings: Gatherings::default(),
+            reports: Vec::new(),
+            next_pages: Vec::new(),
+            counted: Vec::new(),
+            parked_outcomes: Vec::new(),
+            probed: Vec::new(),
+            coordinated: Vec::new(),
+            wanted_recalls: Vec::new(),
+            outdated_reads: Vec::new(),
+            displaced: Displacements::default(),
+            streamed: streamed::StreamedReplies::default(),
+            counters: Counters::default(),
+            tally: Tally::default(),
+            open: None,
+            scratch: Vec::new(),
+            passed: Vec::new(),
+            runs: Vec::new(),
+            measured: Vec::new(),
+            last_turn: LastTurn::default(),
+            replicated: Vec::new(),
+            listed: Vec::new(),
+            unsent_bytes: 0,
+            made: Made::default(),
+            awaited_bytes: 0,
+            gathered_bytes: 0,
+            send_buffers: Allowance::new(budgets.send_buffers.lease()),
+            overflow: overflow::Overflow::default(),
+            is_script_reply: false,
+            throttled: Vec::new(),
+            buffers: Vec::new(),
+            large_buffers: Vec::new(),
+            full: false,
+            pressed: None,
+            transit: budgets.transit.clone(),
+            responder: Responder::new(core, cores),
+            feed: Feed::default(),
+        }
+    }
+
+    /// Lists a connection, so that it is settled at the end of the turn.
+    pub fn list(&mut self, conn: ConnId) {
+        if let Some(connection) = self.conns.get_mut(conn)
+            && !std::mem::replace(&mut connection.listed, true)
+        {
+            self.listed.push(conn);
+        }
+    }
+
+    /// The connections listed in this turn; the list is given back with [`ReplyRouter::listed_done`].
+    pub fn take_listed(&mut self) -> Vec<ConnId> {
+        std::mem::take(&mut self.listed)
+    }
+
+    /// Gives the list back, empty.
+    pub fn listed_done(&mut self, mut listed: Vec<ConnId>) {
+        listed.clear();
+        if self.listed.is_empty() {
+            self.listed = listed;
+        }
+    }
+
+    /// Reply bytes that clients have not taken.
+    #[must_use]
+    pub const fn unsent_bytes(&self) -> usize {
+        self.unsent_bytes
+    }
+
+    /// Reply bytes that were made for siblings in this turn.
+    #[must_use]
+    pub const fn outgoing_bytes(&self) -> usize {
+        self.responder.outgoing_bytes()
+    }
+
+    /// The connection of a command that reads, with the reply noted that it awaits.
+    pub fn reader(&mut self, conn: ConnId) -> Option<&Connection> {
+        let connection = self.conns.get_mut(conn)?;
+        let bytes = long_bytes(connection.expect_reply());
+        connection.awaited_long_bytes += bytes;
+        self.awaited_bytes += bytes;
+        Some(connection)
+    }
+
+    /// Bytes of long replies that are expected.
+    #[must_use]
+    pub const fn awaited_bytes(&self) -> usize {
+        self.awaited_bytes
+    }
+
+    /// Whether so much is owed to clients, or awaited by them, that each may ask for a little only.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.full || self.flights.is_crowded_with(self.gatherings.count())
+    }
+
+    /// Notes that a client took bytes, or that they were dropped.
+    pub fn sent(&mut self, bytes: usize) {
+        self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
+    }
+
+    /// Keeps a buffer for whoever is answered next, in place of one that was sent.
+    pub fn keep_buffer(&mut self, buffer: impl FnOnce() -> Vec<u8>) {
+        if self.buffers.len() < BUFFERS_MAX {
+            self.buffers.push(buffer());
+        }
+    }
+
+    /// Takes over large buffers whose bytes have been sent.
+    pub(crate) fn keep_large_buffers(&mut self, outbox: &mut Outbox) {
+        while self.large_buffers.len() < LARGE_BUFFERS_MAX
+            && let Some(buffer) = outbox.large_buffer()
+        {
+            self.large_buffers.push(buffer);
+        }
+    }
+
+    /// Bytes that may yet be left untaken before that is half of what this core can have for replies.
+    #[must_use]
+    pub fn spare_bytes(&self) -> usize {
+        (self.send_buffers.lease().bytes_in_reach() / 2).saturating_sub(self.unsent_bytes)
+    }
+
+    /// Whether replies of this core take from what siblings could use.
+    #[must_use]
+    pub const fn takes_from_siblings(&self) -> bool {
+        self.send_buffers.lease().is_above_floor()
+            || self.send_buffers.borrower().is_some()
+            || self.overflow.is_in_use
+    }
+
+    /// Delivers a reply, or a part of one, to its waiter.
+    pub fn deliver(&mut self, flight: u32, index: u32, reply: Reply<'_>) {
+        if let Some(open) = self.open.take() {
+            return self.element(open, flight, index, reply);
+        }
+        let waiter = self.flights.answer(flight, index);
+        self.responder.note_answered(flight);
+        if self.flights.retries().is_some() && self.drop_for_retry(flight, index, waiter, reply) {
+            return;
+        }
+        let (head, len) = match (reply, waiter) {
+            (Reply::Array(len), _) => (HeadKind::Array, len),
+            (Reply::Page { cursor, count }, Waiter::Part { gathering, .. })
+                if self.gatherings.get_mut(gathering).has_items() =>
+            {
+                (HeadKind::Page { cursor }, count)
+            }
+            (Reply::Nested(_), _)
+                if let Some(first) = Displaced::of(reply).and_then(|it| it.operation.as_next_chunk()) =>
+            {
+                return self.open_streamed(waiter, (flight, index), first);
+            }
+            _ => return self.finish(waiter, flight, reply),
+        };
+        self.begin(Open { flight, index, waiter, head, next: 0, len, bytes: 0, refused: None });
+    }
+
+    fn begin(&mut self, open: Open) {
+        if let Waiter::Conn { conn, .. } = open.waiter
+            && let Some(connection) = self.conns.get(conn)
+        {
+            self.scratch.clear();
+            Encoder::new(&mut self.scratch, connection.protocol()).array(open.len as usize);
+        }
+        if open.len == 0 { self.close(&open) } else { self.open = Some(open) }
+    }
+
+    fn element(&mut self, mut open: Open, flight: u32, index: u32, reply: Reply<'_>) {
+        assert!((open.flight, open.index) == (flight, index), "the parts of an array came apart");
+        match reply {
+            Reply::Error(error) => open.refused = open.refused.or(Some(error)),
+            // What a gathering holds is counted with it.
+            Reply::Bulk(bytes) if matches!(open.waiter, Waiter::Conn { .. }) => open.bytes += bytes.len(),
+            _ => {}
+        }
+        if open.refused.is_none() && !self.admits_part(open.waiter, open.bytes) {
+            open.refused = Some(ReplyError::Overloaded);
+        }
+        if open.refused.is_none() {
+            self.encode_element(&open, reply);
+        }
+        open.next += 1;
+        if open.next == open.len { self.close(&open) } else { self.open = Some(open) }
+    }
+
+    fn encode_element(&mut self, open: &Open, reply: Reply<'_>) {
+        match open.waiter {
+            Waiter::Conn { conn, command, .. } => {
+                if let Some(connection) = self.conns.get(conn) {
+                    encode(command, reply, &mut Encoder::new(&mut self.scratch, connection.protocol()));
+                }
+            }
+            Waiter::Part { gathering, part } => {
+                let gathering = self.gatherings.get_mut(gathering);
+                let before = gathering.held_bytes();
+                gathering.element(part, open.next, reply);
+                self.gathered_bytes += gathering.held_bytes() - before;
+            }
+            Waiter::Census { .. }
+            | Waiter::Coordinator { .. }
+            | Waiter::Probe { .. }
+            | Waiter::Parked { .. }
+            | Waiter::Attempt { .. }
+            | Waiter::Discarded
+            | Waiter::Answered => {
+                unreachable!("such a waiter opens no array")
+            }
+        }
+    }
+
+    fn close(&mut self, open: &Open) {
+        if open.waiter == Waiter::Discarded {
+            return;
+        }
+        if let Some(error) = open.refused {
+            self.scratch = Vec::new();
+            if matches!(error, ReplyError::Overloaded | ReplyError::Unknown)
+                && self.rerun_read(open.flight, open.index, open.waiter)
+            {
+                return;
+            }
+            self.counters.replies_refused += 1;
+            return self.finish(open.waiter, open.flight, Reply::Error(error));
+        }
+        match open.waiter {
+            Waiter::Conn { conn, place, command } => {
+                let encoded = std::mem::take(&mut self.scratch);
+                self.fill(conn, place, command, open.flight, encoded.len(), |encoder| encoder.raw(&encoded));
+                if encoded.capacity() <= SCRATCH_BYTES_MAX {
+                    self.scratch = encoded;
+                }
+            }
+            Waiter::Part { .. } => {
+                let head = match open.head {
+                    HeadKind::Array => Reply::Array(open.len),
+                    HeadKind::Page { cursor } => Reply::Page { cursor, count: open.len },
+                };
+                self.finish(open.waiter, open.flight, head);
+            }
+            Waiter::Census { .. }
+            | Waiter::Coordinator { .. }
+            | Waiter::Probe { .. }
+            | Waiter::Parked { .. }
+            | Waiter::Attempt { .. }
+            | Waiter::Discarded
+            | Waiter::Answered => {
+                unreachable!("such a waiter opens no array")
+            }
+        }
+    }
+
+    fn finish(&mut self, waiter: Waiter, flight: u32, reply: Reply<'_>) {
+        let (reply, bytes) = match reply {
+            Reply::Bulk(bytes) => (reply, bytes.len()),
+            Reply::Nested(_) if let Some(request) = Displaced::of(reply) => {
+                return self.displace(waiter, flight, request);
+            }
+            Reply::Nested(value)
+                if let Waiter::Conn { conn, place, command } = waiter
+                    && command.spec().group == "scripting" =>
+            {
+                return self.finish_script((conn, place, command), flight, value);
+            }
+            Reply::Nested(bytes) => {
+                self.note_nested(waiter, bytes.len());
+                (reply, bytes.len())
+            }
+            Reply::Error(ReplyError::Unknown | ReplyError::Overloaded)
+                if self.flights.get(flight).writes.is_none() =>
+            {
+                // The responder reports a dropped value as unknown: it cannot tell reads from writes.
+                self.throttle(waiter);
+                (Reply::Error(ReplyError::Overloaded), 0)
+            }
+            _ => (reply, 0),
+        };
+        match waiter {
+            Waiter::Conn { conn, place, command } => {
+                self.fill(conn, place, command, flight, bytes, |encoder| encode(command, reply, encoder));
+            }
+            Waiter::Part { gathering, .. }
+                if let Some(command) = self.gatherings.get_mut(gathering).translated_command() =>
+            {
+                if self.defer_exec(gathering, flight, reply) {
+                    return;
+                }
+                let whole = self.gatherings.remove(gathering);
+                self.gathered_bytes -= whole.held_bytes();
+                whole.observe(reply);
+                let bytes = whole.translated_bytes(bytes);
+                self.fill(whole.conn, whole.place, command, flight, bytes, |encoder| {
+                    whole.translate(reply, encoder)
+                });
+            }
+            Waiter::Part { gathering, part } => {
+                let step = self.gatherings.get_mut(gathering).part(part, reply);
+                self.note_group_answered(gathering, flight);
+                self.step(gathering, part, flight, step);
+            }
+            Waiter::Census { place } => {
+                let copies = if let Reply::Bulk(bytes) = reply { Copies::from_bytes(bytes) } else { None };
+                self.counted.push((place, copies));
+                self.flights.release(flight);
+            }
+            Waiter::Probe { leg: streamed::CHUNK_LEG, .. } => {
+                self.take_chunk(waiter, reply);
+                self.flights.release(flight);
+            }
+            Waiter::Probe { conn, wait, leg } => {
+                self.probed.push((conn, wait, leg, Probed::of(reply)));
+                self.flights.release(flight);
+            }
+            Waiter::Coordinator { ticket } => {
+                self.coordinated.push((ticket, reply.into()));
+                self.flights.release(flight);
+            }
+            Waiter::Parked { conn, place, command, role } => {
+                self.finish_parked((conn, place, command), role, flight, reply, bytes)
+            }
+            Waiter::Attempt { core, flight: slot } => {
+                self.finish_attempt(ReplyTo { core, slot, index: 0 }, flight, reply)
+            }
+            Waiter::Answered | Waiter::Discarded => unreachable!("an answered waiter is not answered again"),
+        }
+    }
+
+    fn note_group_answered(&mut self, gathering: u32, flight: u32) {
+        let conn = self.gatherings.get_mut(gathering).conn;
+        if let Some(group) = self.flights.get(flight).writes
+            && let Some(connection) = self.conns.get_mut(conn)
+        {
+            connection.write_answered(group);
+        }
+    }
+
+    fn step(&mut self, gathering: u32, part: u32, flight: u32, step: Step) {
+        match step {
+            Step::Wait => self.flights.release(flight),
+            Step::NextPage(cursor) => {
+                self.flights.release(flight);
+                self.next_pages.push(NextPage { gathering, part, cursor });
+            }
+            Step::Whole if self.displace_pages(gathering, flight) => {}
+            Step::Whole => {
+                let mut whole = self.gatherings.remove(gathering);
+                self.gathered_bytes -= whole.held_bytes();
+                if let Some((waiter, read)) = whole.take_outdated_read() {
+                    self.outdated_reads.push((whole.conn, waiter, read));
+                    return self.flights.release(flight);
+                }
+                self.fill_counted(whole.conn, whole.place, flight, |encoder| whole.encode(encoder));
+            }
+        }
+    }
+
+    fn fill(
+        &mut self,
+        conn: ConnId,
+        place: Place,
+        command: CommandId,
+        flight: u32,
+        value_bytes: usize,
+        encode_reply: impl FnOnce(&mut Encoder<'_>),
+    ) {
+        let writes = self.flights.get(flight).writes;
+        if let Some(group) = writes
+            && let Some(connection) = self.conns.get_mut(conn)
+        {
+            connection.write_answered(group);
+        }
+        if writes.is_some() {
+            if value_bytes > SHORT_REPLY_BYTES {
+                self.admit_write(conn, value_bytes);
+            }
+        } else if !self.admits(conn, value_bytes) && !self.overflow_read(conn, place, value_bytes) {
+            self.counters.replies_refused += 1;
+            if value_bytes >= LONG_BYTES {
+                self.throttle(Waiter::Conn { conn, place, command });
+            }
+            let dropped = Reply::Error(ReplyError::Overloaded);
+            return self.fill_counted(conn, place, flight, |encoder| encode(command, dropped, encoder));
+        }
+        self.fill_counted(conn, place, flight, encode_reply);
+    }
+
+    /// Fills a place of a connection and keeps count of the bytes; drops the reply when the connection is gone.
+    fn fill_counted(
+        &mut self,
+        conn: ConnId,
+        place: Place,
+        flight: u32,
+        encode_reply: impl FnOnce(&mut Encoder<'_>),
+    ) {
+        let connection = self.conns.get_mut(conn).filter(|connection| !connection.ring.is_abandoned());
+        let Some(connection) = connection else { return self.flights.release(flight) };
+        let protocol = connection.protocol();
+        let before = connection.out.len() + connection.ring.early_bytes();
+        let Self { passed: left, counters, tally, buffers, large_buffers, is_script_reply, .. } = self;
+        if connection.out.capacity() == 0 {
+            let large = large_buffers.pop_if(|_| connection.ring.awaited_bytes() >= LONG_BYTES);
+            connection.out = large.or_else(|| buffers.pop()).unwrap_or_else(Outbox::fresh_buffer);
+        }
+        let (mut newest_bytes, mut is_outage) = (0, false);
+        let expected = connection.ring.fill(
+            place,
+            flight,
+            &mut connection.out,
+            |out| {
+                let at = out.len();
+                encode_reply(&mut Encoder::new(out, protocol));
+                newest_bytes = out.len() - at;
+                if let Some((b'-', text)) = out[at..].split_first() {
+                    counters.errors += 1;
+                    tally.error(text);
+                    // A script can raise any text. Its commands can only be refused for lack of space.
+                    is_outage =
+                        order::is_outage(text) && (!*is_script_reply || text.starts_with(b"NOSPACE "));
+                }
+            },
+            |passed, sketch| left.push(Left { conn, passed, sketch }),
+        );
+        if is_outage {
+            let since_left = connection.ring.first_place().0.wrapping_sub(place.0) as usize;
+            let label =
+                connection.ring.label_of(place).unwrap_or_else(|| left[left.len() - since_left].passed.label);
+            connection.note_outage(label, place);
+        }
+        let expected_long = connection.asks_for_long();
+        connection.newest_bytes = Some(newest_bytes.max(connection.expected_bytes_min));
+        if expected >= LONG_BYTES {
+            let counted_bytes = expected.min(connection.awaited_long_bytes);
+            connection.awaited_long_bytes -= counted_bytes;
+            self.awaited_bytes -= counted_bytes;
+        }
+        let made_bytes = connection.out.len() + connection.ring.early_bytes() - before;
+        self.unsent_bytes += made_bytes;
+        self.made.add(made_bytes, expected_long);
+        if !std::mem::replace(&mut connection.listed, true) {
+            self.listed.push(conn);
+        }
+    }
+
+    /// As [`ReplyRouter::answer_here`], with a reply that was encoded elsewhere and may be large.
+    pub fn answer_encoded(&mut self, conn: ConnId, start_ticks: u64, flight: u32, encoded: &[u8]) {
+        if encoded.len() <= SHORT_REPLY_BYTES || self.admits(conn, encoded.len()) {
+            return self.answer_here(conn, start_ticks, flight, |encoder| encoder.raw(encoded));
+        }
+        self.counters.replies_refused += 1;
+        self.answer_here(conn, start_ticks, flight, refuse);
+    }
+
+    /// Answers a command of a connection that needs no group, in its order.
+    pub fn answer_here(
+        &mut self,
+        conn: ConnId,
+        start_ticks: u64,
+        flight: u32,
+        encode_reply: impl FnOnce(&mut Encoder<'_>),
+    ) {
+        let Some(connection) = self.conns.get_mut(conn) else { return };
+        if connection.ring.is_abandoned() {
+            return;
+        }
+        let place = connection.ring.take_place(start_ticks);
+        self.flights.hold(flight);
+        self.fill_counted(conn, place, flight, encode_reply);
+    }
+
+    /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.
+    pub fn push(&mut self, conn: ConnId, bytes: &[u8]) -> bool {
+        let admitted = self.admits(conn, bytes.len());
+        if admitted && let Some(connection) = self.conns.get_mut(conn) {
+            let out = if self.streamed.is_midway(conn) {
+                &mut connection.ring.withheld
+            } else {
+                &mut connection.out
+            };
+            out.extend_from_slice(bytes);
+            self.unsent_bytes += bytes.len();
+            self.list(conn);
+        }
+        admitted
+    }
+
+    /// Fills a place that was taken before, from this core.
+    pub fn answer_place(
+        &mut self,
+        conn: ConnId,
+        place: Place,
+        flight: u32,
+        encode_reply: impl FnOnce(&mut Encoder<'_>),
+    ) {
+        self.flights.hold(flight);
+        self.fill_counted(conn, place, flight, encode_reply);
+    }
+
+    /// Ends a connection's ring: what is owed to it is dropped when it comes.
+    pub fn abandon(&mut self, conn: ConnId) {
+        let Some(connection) = self.conns.get_mut(conn) else { return };
+        let bytes = connection.out.len() + connection.ring.early_bytes();
+        connection.out = Vec::new();
+        connection.ring.abandon(|left| self.flights.release(left.flight), |_| ());
+        self.forget_awaited(conn);
+        self.sent(bytes);
+    }
+
+    /// What must hold.
+    ///
+    /// # Panics
+    /// When it does not.
+    pub fn check(&self) {
+        assert!(self.open.is_none(), "an array lacks elements");
+        self.flights.check();
+        self.conns.iter().for_each(crate::connection::conn::Connection::check);
+        let held: usize =
+            self.conns.iter().map(|conn| conn.unsent_bytes + conn.out.len() + conn.ring.early_bytes()).sum();
+        assert_eq!(held, self.unsent_bytes, "reply bytes are counted wrongly");
+        let awaited: usize = self.conns.iter().map(|conn| conn.awaited_long_bytes).sum();
+        assert_eq!(awaited, self.awaited_bytes, "awaited bytes are counted wrongly");
+        assert_eq!(self.gatherings.held_bytes(), self.gathered_bytes, "gathered bytes are counted wrongly");
+    }
+}
+
+impl Replies for ReplyRouter {
+    fn reply(&mut self, to: ReplyTo, reply: Reply<'_>) {
+        if to.core == self.core {
+            return self.deliver(to.slot, to.index, reply);
+        }
+        self.responder.reply(to, reply, Some(&self.transit));
+    }
+
+    fn reply_to_write(&mut self, to: ReplyTo, reply: Reply<'_>) {
+        if let Reply::Bulk(value) | Reply::Nested(value) = reply {
+            self.overflow.step_bytes += value.len();
+        }
+        if to.core == self.core {
+            return self.deliver(to.slot, to.index, reply);
+        }
+        self.responder.reply(to, reply, None);
+    }
+
+    fn ask_to_recall(&mut self, origin: CoreId, group: pinion_wal::GroupId) -> bool {
+        let is_standalone = self.flights.retries().is_none();
+        self.wanted_recalls.extend(is_standalone.then_some((origin, group)));
+        is_standalone
+    }
+
+    fn takes_writes(&mut self) -> bool {
+        self.may_execute()
+    }
+
+    fn reached(&mut self, core: CoreId, slot: u32, milestone: Milestone) {
+        self.responder.note_reached(core, slot, milestone);
+    }
+
+    fn replicated(&mut self, network_nanos: u64, disk_nanos: u64) {
+        self.replicated.push([network_nanos, disk_nanos]);
+    }
+
+    fn duplicate(&mut self) {
+        self.counters.duplicate_writes += 1;
+    }
+
+    fn interest(&self) -> Interest {
+        self.feed.interest
+    }
+
+    fn changed(&mut self, change: Change<'_>) {
+        self.note_change(change);
+    }
+}

@@ -1,0 +1,142 @@
+//! Keeps the requests that came back because of outdated routes, an old lock or a lack of reply memory,
+//! until they may run again.
+//!
+//! A group that returns one request of a connection returns all its later ones too, because they carry
+//! the same epoch. The connection sends nothing new meanwhile. So its order holds if each request runs
+//! again only when all earlier ones are answered, or run again with it.
+
+use std::collections::BTreeMap;
+
+use pinion_io::{Mono, planted};
+use pinion_runtime::ConnId;
+use pinion_state::operation::OperationBuf;
+use pinion_state::{Displaced, Keyspace, Reply, ReplyError};
+
+use super::{Place, ReplyRouter, Step, Waiter};
+use crate::connection::conn::Way;
+
+/// A read of many pages begins again after this pause, in milliseconds.
+const PAUSE_MS: u64 = 5;
+
+/// What has to run again.
+pub(crate) enum Rerun {
+    /// It becomes a job of the coordinator, which takes any keys and keeps the order of a connection.
+    Job { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf },
+    /// A read of many pages begins anew. Its flight is still held.
+    Pages { gathering: u32, flight: u32 },
+}
+
+struct Entry {
+    place: Place,
+    flight: u32,
+    rerun: Rerun,
+    not_before: Option<Mono>,
+}
+
+/// The displaced requests of a core, by connection and in its order.
+#[derive(Default)]
+pub(super) struct Displacements(BTreeMap<ConnId, Vec<Entry>>);
+
+impl ReplyRouter {
+    /// Takes a request that came back. Only those of clients run again here: all other senders have kept theirs.
+    #[cold]
+    pub(super) fn displace(&mut self, waiter: Waiter, flight: u32, request: Displaced<'_>) {
+        let (conn, place) = match waiter {
+            Waiter::Conn { conn, place, .. } => (conn, place),
+            Waiter::Part { gathering, .. } => {
+                let gathering = self.gatherings.get_mut(gathering);
+                (gathering.conn, gathering.place)
+            }
+            _ => return self.finish(waiter, flight, Reply::Error(Displaced::REFUSAL)),
+        };
+        let rerun = Rerun::Job { waiter, keyspace: request.keyspace, operation: request.operation.into() };
+        self.keep_displaced(conn, Entry { place, flight, rerun, not_before: Some(Mono(0)) });
+    }
+
+    /// Keeps a whole gathering if a group has refused one of its pages for their epoch. Returns whether it did.
+    pub(super) fn displace_pages(&mut self, gathering: u32, flight: u32) -> bool {
+        let whole = self.gatherings.get_mut(gathering);
+        let (conn, place, is_displaced) = (whole.conn, whole.place, whole.is_displaced());
+        if is_displaced {
+            let rerun = Rerun::Pages { gathering, flight };
+            self.keep_displaced(conn, Entry { place, flight, rerun, not_before: None });
+        }
+        is_displaced
+    }
+
+    fn keep_displaced(&mut self, conn: ConnId, entry: Entry) {
+        self.counters.requests_retried += 1;
+        if let Some(connection) =
+            self.conns.get_mut(conn).filter(|_| !planted::is("displaced-request-overtaken"))
+        {
+            connection.fence.get_or_insert_default().admits_jobs = false;
+            connection.replica_reads.iter_mut().for_each(|state| state.note(entry.place, Way::Leader));
+        }
+        // It may wait long for a lock, and must not hold back the long reads of other clients.
+        if !planted::is("waiting-read-counts-as-long") {
+            self.forget_awaited(conn);
+        }
+        let entries = self.displaced.0.entry(conn).or_default();
+        entries.insert(entries.partition_point(|other| !entry.place.is_before(other.place)), entry);
+    }
+
+    #[inline]
+    pub(crate) fn has_displaced(&self) -> bool {
+        !self.displaced.0.is_empty()
+    }
+
+    /// Takes the requests that may run again, in the order of each connection.
+    pub(crate) fn take_reruns(&mut self, now: Mono) -> Vec<(ConnId, Rerun)> {
+        let mut reruns = Vec::new();
+        for (conn, mut entries) in std::mem::take(&mut self.displaced.0) {
+            let count = self.count_runnable(conn, &mut entries, now);
+            for Entry { flight, rerun, .. } in entries.drain(..count) {
+                if let Rerun::Job { .. } = rerun {
+                    let written = self.flights.get(flight).writes.zip(self.conns.get_mut(conn));
+                    written.into_iter().for_each(|(group, connection)| connection.write_answered(group));
+                    self.flights.release(flight);
+                }
+                reruns.push((conn, rerun));
+            }
+            self.displaced.0.extend((!entries.is_empty()).then_some((conn, entries)));
+        }
+        reruns
+    }
+
+    fn count_runnable(&self, conn: ConnId, entries: &mut [Entry], now: Mono) -> usize {
+        // The writes of a client that has left are still executed.
+        let Some(connection) = self.conns.get(conn).filter(|it| !it.ring.is_abandoned()) else {
+            return entries.len();
+        };
+        let mut count = 0;
+        for place in connection.ring.awaited_places() {
+            let parts = entries[count..].iter().take_while(|entry| entry.place == place).count();
+            match entries.get_mut(count).filter(|_| parts > 0) {
+                Some(Entry { rerun: Rerun::Job { .. }, .. }) => count += parts,
+                // Pages do not keep their order with jobs.
+                Some(Entry { not_before, .. }) if count == 0 => {
+                    return usize::from(*not_before.get_or_insert(now.plus_millis(PAUSE_MS)) <= now);
+                }
+                _ => break,
+            }
+        }
+        count
+    }
+
+    /// Lets a gathering ask for these first pages, each a part and a cursor. Without any, it fails.
+    pub(crate) fn restart_pages(&mut self, gathering: u32, flight: u32, pages: Vec<(u32, u64)>) {
+        let whole = self.gatherings.get_mut(gathering);
+        self.gathered_bytes -= whole.held_bytes();
+        whole.restart(pages.len().max(1) as u32);
+        if pages.is_empty() {
+            whole.part(0, Reply::Error(ReplyError::TryAgain));
+            return self.step(gathering, 0, flight, Step::Whole);
+        }
+        self.flights.release(flight);
+        self.next_pages.extend(pages.into_iter().map(|(part, cursor)| super::NextPage {
+            gathering,
+            part,
+            cursor,
+        }));
+    }
+}

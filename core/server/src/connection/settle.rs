@@ -1,0 +1,119 @@
+//! The last phase of a turn: sends replies, applies backpressure and closes finished connections.
+
+use pinion_config::ClientRules;
+use pinion_io::{Mono, planted};
+use pinion_runtime::{ConnId, Outbox};
+
+use super::Connections;
+use super::conn::Phase;
+
+/// Within such spans of time a planted delay holds replies back, three in a row.
+const HELD_BACK_NANOS: u64 = 4_000_000;
+
+impl Connections {
+    /// Settles every connection to which something happened. Answers whether input waits that could be parsed at once.
+    pub fn settle(&mut self, rules: &ClientRules, outbox: &mut Outbox) -> bool {
+        let listed = self.router.take_listed();
+        for &conn in &listed {
+            self.settle_one(conn, rules, outbox);
+        }
+        self.router.listed_done(listed);
+        self.ration_receives(outbox);
+        let crowded = self.router.is_crowded();
+        let relieved = !crowded && self.intake.was_crowded && !self.intake.backlog.is_empty();
+        self.intake.was_crowded |= crowded;
+        relieved || self.has_next()
+    }
+
+    fn settle_one(&mut self, conn: ConnId, rules: &ClientRules, outbox: &mut Outbox) {
+        let crowded = self.router.is_crowded();
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        connection.listed = false;
+        if connection.phase == Phase::Closing {
+            return;
+        }
+        let untaken_bytes = connection.reply_bytes();
+        if untaken_bytes >= rules.output.of(connection.is_subscriber()).least_bytes()
+            || connection.above_soft_since.is_some()
+        {
+            self.limit_untaken(conn, rules);
+        }
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        connection.listed = false;
+        if !connection.out.is_empty() && planted::is("reply-held-back") {
+            // Its stages have ended, and it is sent within every fourth span of time only.
+            let span = self.now.mono.0 / HELD_BACK_NANOS;
+            if span % 4 < 3 {
+                outbox.wake_at(Mono((span + 3 - span % 4) * HELD_BACK_NANOS));
+                return self.router.list(conn);
+            }
+        }
+        let mut withheld = None;
+        if connection.order.is_active()
+            && let Some(until) = connection.end_pipeline(self.now.mono)
+        {
+            outbox.wake_at(until);
+            withheld = Some(connection.out.pop());
+        }
+        let mut sent = false;
+        if !connection.out.is_empty() {
+            // An idle connection holds no buffer: ten thousand of them would take the memory of the others.
+            let full = std::mem::take(&mut connection.out);
+            if connection.unsent_bytes == 0 {
+                connection.taken_at = self.now.mono;
+            }
+            connection.unsent_bytes += full.len();
+            self.router.counters.output_bytes += full.len() as u64;
+            outbox.send(conn, full);
+            sent = true;
+        }
+        connection.out.extend(withheld.flatten());
+        // All that was received before the end has been parsed, unless it waits in the backlog.
+        let over = connection.phase == Phase::Open
+            && connection.ended
+            && (!connection.stalled || connection.is_lost_and_full(crowded));
+        if sent {
+            self.router.keep_buffer(|| outbox.buffer());
+        }
+        if over {
+            self.drain(conn);
+        }
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        connection.listed = false;
+        if connection.phase == Phase::Draining && connection.ring.is_empty() {
+            if connection.discard_until.is_some() && !connection.ended {
+                if std::mem::take(&mut connection.paused) {
+                    outbox.resume_receive(conn);
+                }
+                return;
+            }
+            connection.phase = Phase::Closing;
+            outbox.recycle(std::mem::take(&mut connection.out));
+            if connection.cut {
+                outbox.cut(conn);
+            }
+            return outbox.close(conn);
+        }
+        if connection.is_on_probation() && connection.must_pause(crowded) {
+            connection.probation_bytes = 0;
+        }
+        if connection.stalled && connection.phase == Phase::Open && connection.may_go_on(crowded) {
+            self.queue(conn);
+        }
+        let Some(connection) = self.router.conns.get_mut(conn) else { return };
+        let full = connection.must_pause(crowded);
+        if full && !connection.paused {
+            connection.paused = true;
+            outbox.pause_receive(conn);
+        } else if connection.paused && !connection.stalled && connection.may_resume(crowded) {
+            connection.paused = false;
+            outbox.resume_receive(conn);
+        }
+        if connection.may_be_deadlocked() {
+            self.timeouts.watch(connection, self.now.mono);
+        }
+        if withheld.is_some() {
+            self.router.list(conn);
+        }
+    }
+}

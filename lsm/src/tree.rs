@@ -1,0 +1,762 @@
+//! A tree: the versioned rows of one group.
+
+mod author;
+mod blobs;
+mod brake;
+mod cached;
+pub mod checkpoint;
+mod compaction;
+pub mod copy;
+mod cursor;
+mod excise;
+mod ingest;
+mod jobs;
+mod lending;
+mod open;
+mod output;
+mod rekey;
+mod size;
+mod snapshot;
+mod subcompaction;
+mod view;
+mod written;
+
+use std::cell::{Cell as StdCell, RefCell};
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use author::Progress;
+use brake::Brake;
+use bytes::Bytes;
+use cached::Asked;
+pub use cursor::{Cursor, KeyRange, Row};
+use excise::Excision;
+pub use ingest::Ingestion;
+pub(crate) use open::Opening;
+use pinion_io::collect::CollectTree as _;
+use pinion_io::disk::DiskError;
+use pinion_wal::LogIndex;
+pub use size::Sizes;
+pub use snapshot::Snapshot;
+pub(crate) use subcompaction::Job;
+pub use view::View;
+pub(crate) use written::Files;
+
+use crate::blob::garbage;
+use crate::boundary::Boundary;
+use crate::cell::{Cell, OwnedCell};
+use crate::compact::{DropBelow, Flushed, Pick};
+use crate::engine::EngineShared;
+use crate::error::{OpenError, ReadError};
+use crate::gate::Gate;
+use crate::hash::hash_of;
+use crate::ids::{Timestamp, TreeId};
+use crate::manifest::{Manifest, State};
+use crate::memtable::Memtable;
+use crate::metrics::{Reads, Spell, TreeMetrics, Work};
+use crate::options::Options;
+use crate::row_cache::{self, Owner};
+use crate::table::{BlockPlace, Damage, Table};
+use crate::tokens::IoClass;
+use crate::version::{TablePlace, Version};
+
+/// The versioned rows of one group, with one writer. Clones share it; it stays on its thread.
+///
+/// The versions of a key must be put in the order of their timestamps; of equal ones the last counts. A row is durable once
+/// [`Tree::flushed`] has reached the entry of the log that put it: until then the log must keep the entry.
+#[derive(Clone)]
+pub struct Tree {
+    pub(crate) shared: Rc<TreeShared>,
+}
+
+pub(crate) struct TreeShared {
+    id: TreeId,
+    engine: Rc<EngineShared>,
+    memtables: RefCell<Memtables>,
+    version: RefCell<Rc<Version>>,
+    /// Its name in the row cache.
+    owner: StdCell<Owner>,
+    flushed: RefCell<Boundary>,
+    safe_point: StdCell<Timestamp>,
+    /// Timestamps that stay readable below the safe point.
+    pins: RefCell<BTreeSet<Timestamp>>,
+    snapshots: RefCell<snapshot::Snapshots>,
+    /// Compactions keep tombstones above this timestamp, even below the safe point.
+    tombstone_horizon: StdCell<Timestamp>,
+    /// How large its flushes are.
+    flushed_bytes: StdCell<Flushed>,
+    /// Versions at or below the timestamp are dead under the prefix, once the safe point has passed it.
+    drop_below: RefCell<DropBelow>,
+    /// Keys at which tables of deeper levels are cut.
+    guards: RefCell<BTreeSet<Bytes>>,
+    /// Taken while an edit is being written, by whoever is inside `editing`; gone once the engine is poisoned.
+    /// A tree that supersedes another has none before its first edit.
+    manifest: RefCell<Option<Manifest>>,
+    /// The names of the files of that other one, until then.
+    superseded: RefCell<Vec<String>>,
+    editing: Gate,
+    /// Taken while a checkpoint is made or removed.
+    checkpointing: Gate,
+    state: RefCell<State>,
+    progress: Arc<Progress>,
+    flushing: StdCell<bool>,
+    /// Whether a task is replacing the manifest because of its key.
+    rekeying: StdCell<bool>,
+    /// Tasks that compact, or are about to.
+    compacting: StdCell<usize>,
+    full_compaction: StdCell<compaction::FullCompaction>,
+    /// Compactions under way.
+    claims: RefCell<Vec<Pick>>,
+    /// There while it [is behind](Progress::is_behind): by these its engine counts it, and its backlog.
+    behind: RefCell<Option<(Arc<()>, Rc<()>)>>,
+    work: StdCell<Work>,
+    /// Shared by all tables.
+    reads: Rc<Reads>,
+    /// While there is no room.
+    full: Spell,
+    brake: Brake,
+    trouble: RefCell<Option<DiskError>>,
+}
+
+#[derive(Clone)]
+struct Memtables {
+    active: Rc<Memtable>,
+    /// Newest first.
+    sealed: VecDeque<Sealed>,
+}
+
+/// A memtable that waits for its flush.
+#[derive(Clone)]
+struct Sealed {
+    memtable: Rc<Memtable>,
+    boundary: Boundary,
+    /// Keys that left the tree at the boundary: what this memtable and everything older has of them is gone.
+    excised: Option<Rc<Excision>>,
+}
+
+/// What a point read found without the disk.
+#[derive(Debug)]
+pub enum Get<R> {
+    /// The newest visible version, as the callback saw it; a tombstone is a version too.
+    Found(R),
+    /// No version is visible.
+    Absent,
+    /// Tables must be read: await [`Tree::read`].
+    OnDisk(Probe),
+}
+
+/// What becomes of the sealed memtables of a tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FlushState {
+    /// There are none.
+    Idle,
+    /// They are on their way to tables, with nothing in the way.
+    Underway,
+    /// The disk is in the way. It is tried again when [`Engine::tick`](crate::Engine::tick) says that it is time.
+    Paused(DiskError),
+    /// The engine is poisoned: they never reach the disk.
+    Over,
+}
+
+/// How far [`Tree::prefetch_next`] has come with a key.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Hint(Step);
+
+/// What is asked for next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Step {
+    #[default]
+    Active,
+    Sealed,
+    /// The slots of a page of the row cache.
+    Page,
+    CachedRow,
+    Filter,
+    /// A block of one of the tables that may hold the key.
+    Block(TablePlace, BlockPlace),
+    /// A row of it.
+    Row(TablePlace, BlockPlace),
+    Done,
+}
+
+/// A point read that needs the disk, pinned to the tables that the tree had when it began.
+#[derive(Debug)]
+pub struct Probe {
+    key: Box<[u8]>,
+    hash: u64,
+    at: Timestamp,
+    version: Rc<Version>,
+    /// What hides keys of the version, newest first.
+    excised: Box<[Rc<Excision>]>,
+    miss: cached::Miss,
+}
+
+impl Probe {
+    /// The read of another key of the same tables at the same timestamp.
+    #[must_use]
+    pub fn of(&self, key: &[u8], hash: u64) -> Self {
+        let (key, version) = (key.into(), self.version.clone());
+        Self { key, hash, at: self.at, version, excised: self.excised.clone(), miss: None }
+    }
+
+    /// The key that it reads.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn key(&self) -> &[u8] {
+        &self.key
+    }
+}
+
+impl Tree {
+    pub(crate) async fn open(
+        id: TreeId,
+        engine: Rc<EngineShared>,
+        opening: Opening,
+    ) -> Result<Self, OpenError> {
+        let reads = Rc::new(Reads::new(engine.findings.clone()));
+        let opened = match opening {
+            Opening::Behind(first) => open::open(&engine, id, first, &reads).await?,
+            Opening::Superseding => open::supersede(&engine, id).await?,
+        };
+        let active = engine.new_memtable();
+        let shared = TreeShared {
+            id,
+            progress: Arc::new(Progress::new(id, opened.state.next_number, &engine)),
+            owner: StdCell::new(engine.cache.rows().new_owner()),
+            engine,
+            memtables: RefCell::new(Memtables { active, sealed: VecDeque::new() }),
+            version: RefCell::new(Rc::new(opened.version)),
+            flushed: RefCell::new(opened.state.boundary.clone()),
+            safe_point: StdCell::new(Timestamp::ZERO),
+            pins: RefCell::default(),
+            snapshots: RefCell::default(),
+            tombstone_horizon: StdCell::new(Timestamp::MAX),
+            flushed_bytes: StdCell::default(),
+            drop_below: RefCell::default(),
+            guards: RefCell::default(),
+            manifest: RefCell::new(opened.manifest),
+            superseded: RefCell::new(opened.superseded),
+            editing: Gate::default(),
+            checkpointing: Gate::default(),
+            state: RefCell::new(opened.state),
+            flushing: StdCell::new(false),
+            rekeying: StdCell::new(false),
+            compacting: StdCell::new(0),
+            full_compaction: StdCell::default(),
+            claims: RefCell::default(),
+            behind: RefCell::default(),
+            work: StdCell::default(),
+            reads,
+            full: Spell::default(),
+            brake: Brake::default(),
+            trouble: RefCell::default(),
+        };
+        Ok(Self { shared: Rc::new(shared) })
+    }
+
+    /// The number of this tree.
+    #[must_use]
+    pub fn id(&self) -> TreeId {
+        self.shared.id
+    }
+
+    /// The hash that goes with a key in every call.
+    #[inline]
+    #[must_use]
+    pub fn hash(key: &[u8]) -> u64 {
+        hash_of(key)
+    }
+
+    /// Adds a version to the active memtable. `hash` is [`Tree::hash`] of the key. Never fails: ask [`Tree::room`]
+    /// before admitting work.
+    ///
+    /// # Panics
+    /// When the key has a version above `at` in the active memtable, when the value has 256 MiB or more, when the memtable was not
+    /// sealed for so long that it has 32 GiB, or within a callback of [`Tree::get`].
+    #[inline]
+    pub fn put(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
+        debug_assert_eq!(hash, hash_of(key));
+        self.shared.memtables.borrow().active.put(key, hash, at, cell);
+    }
+
+    /// Like [`Tree::put`], but the previous version may vanish. Existing views and cursors still see it, and so do reads
+    /// of the state at a [`Tree::keep_versions`]. No other read may use a timestamp below `at` afterwards.
+    #[doc(hidden)]
+    #[inline]
+    pub fn overwrite(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
+        debug_assert_eq!(hash, hash_of(key));
+        let active = &self.shared.memtables.borrow().active;
+        let has_no_reader = Rc::strong_count(active) == 1 || pinion_io::planted::is("overwritten-under-view");
+        active.write(key, hash, at, cell, has_no_reader);
+    }
+
+    /// Protects all versions so far from [`Tree::overwrite`].
+    #[doc(hidden)]
+    pub fn keep_versions(&self) {
+        self.shared.memtables.borrow().active.freeze();
+    }
+
+    /// Asks for the memory that [`Tree::prefetch_entry`] will look at: the first step for a batch of keys.
+    #[inline]
+    pub fn prefetch_slot(&self, hash: u64) {
+        self.shared.memtables.borrow().active.prefetch_slot(hash);
+    }
+
+    /// Asks for the memory that [`Tree::get`] will look at: the second step, after the first of the whole batch.
+    #[inline]
+    pub fn prefetch_entry(&self, hash: u64) {
+        let _known = self.shared.memtables.borrow().active.prefetch_entry(hash);
+    }
+
+    /// Asks for the memory that [`Tree::put`] will look at: the second step of a batch of writes.
+    #[inline]
+    pub fn prefetch_put(&self, key: &[u8], hash: u64) {
+        self.shared.memtables.borrow().active.prefetch_put(key, hash);
+    }
+
+    /// Asks for what [`Tree::get`] will look at next: the entry of a memtable, else a cached row, else filter, place, block and row of a
+    /// table, one a call. Answers whether there is more to ask for; call it for a whole batch before the next round, after
+    /// [`Tree::prefetch_slot`]. Should the tree change between two rounds, a hint is of no use, and does no harm.
+    #[inline]
+    pub fn prefetch_next(&self, key: &[u8], hash: u64, hint: &mut Hint) -> bool {
+        hint.0 = match hint.0 {
+            Step::Active => self.prefetch_active(key, hash),
+            Step::Sealed => self.prefetch_sealed(key, hash),
+            Step::Page => {
+                self.shared.rows().prefetch_slots(hash);
+                Step::CachedRow
+            }
+            Step::CachedRow if self.shared.rows().prefetch_row(hash) => Step::Done,
+            Step::CachedRow => self.prefetch_filters(key, hash),
+            Step::Filter => {
+                let version = self.shared.version.borrow();
+                let mut places = version.places(key).filter_map(|place| {
+                    Some(Step::Block(place, version.table_at(place)?.prefetch_place(key, hash)?))
+                });
+                places.next().unwrap_or(Step::Done)
+            }
+            Step::Block(place, block) => {
+                if let Some(table) = self.shared.version.borrow().table_at(place) {
+                    table.prefetch_block(block);
+                }
+                Step::Row(place, block)
+            }
+            Step::Row(place, block) => {
+                if let Some(table) = self.shared.version.borrow().table_at(place) {
+                    table.prefetch_row(block, hash);
+                }
+                Step::Done
+            }
+            Step::Done => Step::Done,
+        };
+        hint.0 != Step::Done
+    }
+
+    #[inline]
+    fn prefetch_active(&self, key: &[u8], hash: u64) -> Step {
+        let memtables = self.shared.memtables.borrow();
+        if memtables.active.prefetch_entry(hash) {
+            return Step::Done;
+        }
+        if memtables.sealed.is_empty() {
+            return self.prefetch_flushed(key, hash);
+        }
+        memtables.sealed.iter().for_each(|sealed| sealed.memtable.prefetch_slot(hash));
+        Step::Sealed
+    }
+
+    fn prefetch_sealed(&self, key: &[u8], hash: u64) -> Step {
+        let memtables = self.shared.memtables.borrow();
+        if memtables.sealed.iter().any(|sealed| sealed.memtable.prefetch_entry(hash)) {
+            return Step::Done;
+        }
+        self.prefetch_flushed(key, hash)
+    }
+
+    #[inline]
+    fn prefetch_flushed(&self, key: &[u8], hash: u64) -> Step {
+        if self.shared.rows().prefetch_place(hash) { Step::Page } else { self.prefetch_filters(key, hash) }
+    }
+
+    #[inline]
+    fn prefetch_filters(&self, key: &[u8], hash: u64) -> Step {
+        let version = self.shared.version.borrow();
+        version.candidates(key, Timestamp::MAX).for_each(|table| table.prefetch_filter(key, hash));
+        Step::Filter
+    }
+
+    /// Gives `with` the newest version at or before `at`, if memory holds the answer. Allocates nothing unless the
+    /// disk is needed. `with` must not write to the tree.
+    #[inline]
+    pub fn get<R>(
+        &self,
+        key: &[u8],
+        hash: u64,
+        at: Timestamp,
+        with: impl FnOnce(Timestamp, Cell<'_>) -> R,
+    ) -> Get<R> {
+        let mut with = Some(with);
+        let mut once =
+            |at: Timestamp, cell: Cell<'_>| with.take().expect("one version is found once")(at, cell);
+        let memtables = self.shared.memtables.borrow();
+        let instead = match memtables.get(key, hash, at, &mut once) {
+            Ok(found) => return Get::Found(found),
+            Err(instead) => instead,
+        };
+        self.shared.reads.point();
+        let version = self.shared.version.borrow();
+        let asked = Asked { key, hash, at, version: instead.unwrap_or(&version) };
+        self.shared
+            .look(asked, instead.is_none(), once)
+            .unwrap_or_else(|miss| Get::OnDisk(memtables.probe(key, hash, at, &version, miss)))
+    }
+
+    /// The highest value that was passed to [`Tree::set_safe_point`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn safe_point(&self) -> Timestamp {
+        self.shared.safe_point.get()
+    }
+
+    /// Finishes a point read with the disk. It sees the tree as it was when [`Tree::get`] answered the probe.
+    ///
+    /// # Errors
+    /// When the disk fails or a block is damaged: this read has no answer.
+    pub async fn read(&self, probe: Probe) -> Result<Option<(Timestamp, OwnedCell)>, ReadError> {
+        let Probe { key, hash, at, version, excised, miss } = probe;
+        let excision = excised.iter().find(|excision| excision.covers(&key));
+        let asked =
+            Asked { key: &key, hash, at, version: excision.map_or(&version, |excision| &excision.instead) };
+        let own = |at, cell: Cell<'_>| (at, cell.to_owned());
+        let (mut tables, mut found) = (asked.version.candidates(&key, at), None);
+        if let Some((first, block)) = miss {
+            found = first.get_from(block, &key, hash, at, own).await?;
+            if found.is_none() {
+                tables.find(|table| Rc::ptr_eq(table, &first));
+            }
+        }
+        while found.is_none()
+            && let Some(table) = tables.next()
+        {
+            // Boxed, because most reads end above, and hundreds of their futures share the CPU's cache.
+            found = Box::pin(table.get(&key, hash, at, own)).await?;
+        }
+        Ok(found
+            .inspect(|(at, cell)| self.shared.cache_row(asked, *at, cell.borrow(), row_cache::Source::Disk)))
+    }
+
+    /// Whether another engine of the [`Crew`](crate::Crew) has little work of its own.
+    #[must_use]
+    pub fn has_idle_sibling(&self) -> bool {
+        self.shared.engine.has_idle_sibling()
+    }
+
+    /// Calls `step` until it returns a result: on idle engines of the [`Crew`](crate::Crew), or else in a task
+    /// of this engine. One call should take a few microseconds.
+    pub async fn offload<T: Send + 'static>(&self, step: impl FnMut() -> Option<T> + Send + 'static) -> T {
+        self.shared.engine.offload(step).await
+    }
+
+    /// Reads every byte of every table and blob file and compares it with its checksum.
+    ///
+    /// # Errors
+    /// The first damage found, or when the disk fails.
+    pub async fn verify(&self) -> Result<(), ReadError> {
+        let version = self.shared.version.borrow().clone();
+        for table in version.by_file().into_values() {
+            table.verify(&self.shared.engine, IoClass::Scrub).await?;
+        }
+        for file in version.blob_files().values() {
+            file.verify(&self.shared.engine, IoClass::Scrub).await?;
+        }
+        Ok(())
+    }
+
+    /// The damaged places of its tables and blob files that are known: [`Tree::verify`] finds all.
+    #[must_use]
+    pub fn damages(&self) -> Vec<Damage> {
+        self.shared.damages()
+    }
+
+    /// A cursor over the versions of `range` that are visible at `at`. It sees the tree as it is now, and rows that are
+    /// put later at or before `at`, which there are none of if `at` was published.
+    #[must_use]
+    pub fn cursor(&self, range: KeyRange<'_>, at: Timestamp) -> Cursor {
+        let sources =
+            self.shared.memtables.borrow().sources(&self.shared.version.borrow(), range, Timestamp::ZERO, at);
+        Cursor::new(sources, range, at, self.shared.engine.spawner.clone())
+    }
+
+    /// Ends the active memtable at an entry boundary: it holds exactly the rows after the previous boundary up to
+    /// `boundary`. Its flush then runs in the background, after those sealed before.
+    ///
+    /// # Panics
+    /// When `boundary` lies before the previous one.
+    pub fn seal(&self, boundary: Boundary) {
+        let previous = self.shared.sealed_boundary();
+        assert!(boundary.index >= previous, "sealed at {} after {previous}", boundary.index);
+        self.seal_without(None, boundary);
+    }
+
+    /// Ends the active memtable, and takes what is `excised` out of it and of everything before it.
+    fn seal_without(&self, excised: Option<Rc<Excision>>, boundary: Boundary) {
+        if excised.is_some() {
+            self.detach_snapshots();
+        }
+        let active = self.shared.engine.new_memtable();
+        let mut memtables = self.shared.memtables.borrow_mut();
+        let memtable = std::mem::replace(&mut memtables.active, active);
+        memtable.seal();
+        memtables.sealed.push_front(Sealed { memtable, boundary, excised });
+        drop(memtables);
+        self.shared.start_jobs();
+    }
+
+    /// Forgets the rows that were not sealed, and gives their memory back: for a tree whose owner has stopped. They are in its
+    /// log, and nothing is sealed any more.
+    pub fn forget_active(&self) {
+        self.detach_snapshots();
+        let active = self.shared.engine.new_memtable();
+        std::mem::replace(&mut self.shared.memtables.borrow_mut().active, active).leave_budget();
+    }
+
+    /// How far the tables reach, durably: the log up to here may be dropped.
+    #[must_use]
+    pub fn flushed(&self) -> Boundary {
+        self.shared.flushed.borrow().clone()
+    }
+
+    /// The last log entry that [`Tree::flushed`] covers.
+    #[must_use]
+    pub fn flushed_index(&self) -> LogIndex {
+        self.shared.flushed.borrow().index
+    }
+
+    /// Bytes of the active memtable.
+    #[must_use]
+    pub fn active_bytes(&self) -> usize {
+        self.shared.memtables.borrow().active.bytes()
+    }
+
+    /// What becomes of the sealed memtables.
+    #[must_use]
+    pub fn flush_state(&self) -> FlushState {
+        let shared = &self.shared;
+        if shared.memtables.borrow().sealed.is_empty() {
+            FlushState::Idle
+        } else if shared.engine.is_poisoned() {
+            FlushState::Over
+        } else {
+            shared
+                .engine
+                .pauses
+                .borrow()
+                .get(&shared.id)
+                .cloned()
+                .map_or(FlushState::Underway, FlushState::Paused)
+        }
+    }
+
+    /// Bytes of this tree's memtables.
+    #[must_use]
+    pub fn memtable_bytes(&self) -> usize {
+        self.shared.memtable_bytes()
+    }
+
+    /// Whether the active memtable has grown enough to be sealed at the next entry boundary.
+    #[must_use]
+    pub fn should_seal(&self) -> bool {
+        let (memtables, engine) = (self.shared.memtables.borrow(), &self.shared.engine);
+        memtables.active.filled_bytes() >= engine.options.memtable_bytes_seal
+            || memtables.active.bytes() >= engine.memtable_bytes_max.get().max(1)
+    }
+
+    /// Whether more rows may be admitted: the memtables of the engine are within their budget, and compaction keeps
+    /// up with this tree.
+    #[must_use]
+    pub fn room(&self) -> bool {
+        self.shared.has_room()
+    }
+
+    /// Whether more rows should wait for a moment though there is room: in the last quarter of the budget of memtables, and from half
+    /// way to the depth of level 0 at which there is none, they are let in at a rate that falls the less is left. Ask before each batch;
+    /// [`Engine::next_deadline`](crate::Engine::next_deadline) says when to ask again.
+    #[must_use]
+    pub fn is_slowed(&self) -> bool {
+        let Options { level0_tables_compact: compact, level0_tables_max: max, .. } =
+            self.shared.engine.options;
+        let excess = self.shared.version.borrow().level0_runs().saturating_sub(compact.midpoint(max));
+        let engine = &self.shared.engine;
+        let memtable_bytes_max = engine.memtable_bytes_max.get();
+        let (left, quarter) =
+            (memtable_bytes_max.saturating_sub(engine.memtable_bytes()), memtable_bytes_max / 4);
+        // While a flush pauses, whose ever it is, waiting does not help: who finds no room is told so soon.
+        let left = if left < quarter && engine.paused().is_some() { quarter } else { left };
+        let bytes_per_second = brake::bytes_per_second((excess, engine.trees_behind()), left, quarter);
+        let row_bytes = self.shared.memtables.borrow().active.row_bytes();
+        self.shared.brake.holds(row_bytes, bytes_per_second, &engine.timer)
+    }
+
+    /// Whether level 0 is full and stays so because damaged tables, which are left alone, stand in the way.
+    #[must_use]
+    pub fn is_held_up_by_damage(&self) -> bool {
+        let version = self.shared.version.borrow();
+        version.level0_runs() >= self.shared.engine.options.level0_tables_max
+            && self.shared.compacting.get() == 0
+            && version.tables().any(|(_, table)| table.is_damaged())
+    }
+
+    /// Bytes that may be written by work that was admitted, before it must wait for memtables to reach the disk: an eighth
+    /// of their budget lies beyond what [`Tree::room`] asks for.
+    #[must_use]
+    pub fn room_bytes(&self) -> usize {
+        let engine = &self.shared.engine;
+        let max = engine.memtable_bytes_max.get();
+        (max + max / 8).saturating_sub(engine.memtable_bytes())
+    }
+
+    /// Figures of this moment.
+    #[must_use]
+    pub fn metrics(&self) -> TreeMetrics {
+        self.shared.metrics()
+    }
+
+    /// Whether no memtable waits for its flush and no compaction is due.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.shared.is_idle()
+    }
+
+    /// Moves the safe point up: no read below it will come, so versions that only such reads could see may go. It never moves
+    /// down, and is not stored: after an opening it is [`Timestamp::ZERO`], and everything stays.
+    pub fn set_safe_point(&self, at: Timestamp) {
+        let before = self.shared.drop_rules();
+        self.shared.safe_point.update(|known| known.max(at));
+        self.shared.follow_drop_rules(&before);
+    }
+
+    /// Keeps the tree readable at these timestamps, in place of those named before. Compactions also keep
+    /// the tombstones above the oldest of them. Name a timestamp before the safe point passes it, and
+    /// again after each opening.
+    pub fn set_pins(&self, pins: impl IntoIterator<Item = Timestamp>) {
+        let before = self.shared.drop_rules();
+        *self.shared.pins.borrow_mut() = pins.into_iter().collect_tree();
+        self.shared.follow_drop_rules(&before);
+    }
+
+    /// Makes compactions keep every key's newest tombstone if it is newer than `at`, even when the
+    /// safe point has passed it. An owner needs this if a replay of its log distinguishes a
+    /// tombstone from a key that never existed. The value is not stored, and starts at
+    /// [`Timestamp::MAX`]: set it before the first safe point.
+    pub fn set_tombstone_horizon(&self, at: Timestamp) {
+        let before = self.shared.drop_rules();
+        self.shared.tombstone_horizon.set(at);
+        self.shared.follow_drop_rules(&before);
+    }
+
+    /// Counts the tombstones in tables that only the [horizon](Tree::set_tombstone_horizon) keeps.
+    #[must_use]
+    pub fn tombstones_above_horizon(&self) -> u64 {
+        let (rules, version) = (self.shared.drop_rules(), self.shared.version.borrow());
+        let is_kept = |at: Timestamp| rules.tombstone_horizon < at && at <= rules.safe_point;
+        let kept = version.tables().filter(|(_, table)| is_kept(table.info.at_max));
+        kept.map(|(_, table)| table.info.tombstones).sum()
+    }
+
+    /// Names the keys at which ranges begin or end that may leave the tree one day, in place of those named before: flushes and compactions
+    /// write no table with keys on both sides of one. An excision then takes whole tables, whose space returns at once. Those that
+    /// are there already are cut when a compaction rewrites them.
+    ///
+    /// Like the safe point, they are named again after each opening.
+    pub fn set_guards<'a>(&self, keys: impl IntoIterator<Item = &'a [u8]>) {
+        *self.shared.guards.borrow_mut() = keys.into_iter().map(Bytes::copy_from_slice).collect_tree();
+    }
+
+    /// Declares the versions at or below `at` of keys that start with `prefix` dead, once the safe point has passed
+    /// `at`: a compaction may drop them, and tables without other versions go at once. Readers must judge them themselves:
+    /// the tree does not hide them. So go the keys before a FLUSHALL, and the former generations of a collection that was replaced.
+    ///
+    /// It takes the place of the declaration for the same prefix, and is not stored. Each is kept in memory until [`Timestamp::ZERO`] takes it back.
+    pub fn set_drop_below(&self, prefix: &[u8], at: Timestamp) {
+        let mut declared = self.shared.drop_below.take();
+        match at {
+            Timestamp::ZERO => Arc::make_mut(&mut declared).remove(prefix),
+            _ => Arc::make_mut(&mut declared).insert(Bytes::copy_from_slice(prefix), at),
+        };
+        self.shared.drop_below.replace(declared);
+        self.shared.follow_drop_rules(&self.shared.drop_rules());
+    }
+}
+
+impl TreeShared {
+    pub const fn id(&self) -> TreeId {
+        self.id
+    }
+
+    pub fn damages(&self) -> Vec<Damage> {
+        let version = self.version.borrow();
+        let blobs = version.blob_files().into_values().flat_map(|file| file.damages());
+        version.tables().flat_map(|(_, table)| table.damages()).chain(blobs).collect()
+    }
+
+    /// See [`Tree::room`].
+    pub fn has_room(&self) -> bool {
+        let engine = &self.engine;
+        let room = engine.memtable_bytes() < engine.memtable_bytes_max.get()
+            && self.version.borrow().level0_runs() < engine.options.level0_tables_max;
+        self.full.see(!room, engine.timer.now());
+        room
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.flushing.get() && self.compacting.get() == 0 && self.memtables.borrow().sealed.is_empty()
+    }
+
+    pub fn metrics(&self) -> TreeMetrics {
+        let version = self.version.borrow();
+        let by_level = |of: fn(&Table) -> u64| {
+            version.levels.iter().map(|level| level.iter().map(|table| of(table)).sum()).collect()
+        };
+        let blobs = version.blob_files();
+        let live = garbage::live(version.tables().map(|(_, table)| &table.info));
+        let damaged_tables = version.tables().filter(|(_, table)| table.is_damaged()).count();
+        TreeMetrics {
+            memtable_bytes: self.memtable_bytes(),
+            sealed: self.memtables.borrow().sealed.len(),
+            is_idle: self.is_idle(),
+            level_tables: version.levels.iter().map(Vec::len).collect(),
+            level_bytes: by_level(|table| table.info.bytes),
+            level_rows: by_level(|table| table.info.rows),
+            blob_files: blobs.len(),
+            blob_bytes: blobs.values().map(|file| file.info.blob_bytes).sum(),
+            blob_live_bytes: live.values().sum(),
+            damaged_tables: damaged_tables + blobs.values().filter(|file| file.is_damaged()).count(),
+            work: Work {
+                written_bytes: self.progress.written_bytes.load(Ordering::Relaxed),
+                ..self.work.get()
+            },
+            reads: self.reads.metrics(),
+            full_nanos: self.full.nanos(self.engine.timer.now()),
+            slowed_nanos: self.brake.held_nanos(),
+            trouble: self.trouble.borrow().clone(),
+        }
+    }
+
+    pub fn version(&self) -> Rc<Version> {
+        self.version.borrow().clone()
+    }
+
+    pub fn memtable_bytes(&self) -> usize {
+        let memtables = self.memtables.borrow();
+        let sealed = memtables.sealed.iter().map(|sealed| sealed.memtable.bytes());
+        memtables.active.bytes() + sealed.sum::<usize>()
+    }
+
+    /// The last entry before those of the active memtable.
+    fn sealed_boundary(&self) -> LogIndex {
+        let memtables = self.memtables.borrow();
+        memtables.sealed.front().map_or_else(|| self.flushed.borrow().index, |sealed| sealed.boundary.index)
+    }
+}

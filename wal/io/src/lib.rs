@@ -1,0 +1,16 @@
+//! The interfaces through which deterministic code reaches disks, time and keys.
+//!
+//! Start with [`disk::Disk`], through which every stored byte passes, and [`task::Tasks`], which
+//! runs work that takes several turns. This crate starts no thread, reads no clock and draws no
+//! random number. Its values stay on the thread of their core.
+
+pub mod checksum;
+pub mod collect;
+pub mod crypto;
+pub mod disk;
+pub mod mapping;
+pub mod planted;
+pub mod task;
+mod time;
+
+pub use time::{Mono, SimClock, Ticks};
