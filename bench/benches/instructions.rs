@@ -4,8 +4,6 @@
 //! the simulated host, so every run does the same work. Requests are encoded before the measured part.
 //!
 //! With the arguments `get|set CORES GROUPS PIPELINE`, it runs [`scaled`] instead.
-//!
-//! This file is compiled against released commits too, so it uses only their public API.
 
 use pinion_server_testkit::{ClientId, Node, NodeOptions, World};
 use pinion_testkit::disk::{Faults, SimDisk};

@@ -3,7 +3,7 @@
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use pinion_bench::rows::{Rows, row};
-use pinion_lsm::{Boundary, Cell, Get, Hint, Timestamp};
+use pinion_lsm::{Cell, FlushPoint, Get, Hint, Timestamp};
 use pinion_wal::{LogIndex, Term};
 
 /// Rows of the tree.
@@ -17,7 +17,7 @@ fn table_read(criterion: &mut Criterion) {
     for (at, (key, hash)) in rows.iter().enumerate() {
         tree.put(key, *hash, Timestamp(at as u64 + 1), Cell::Inline(&value));
     }
-    tree.seal(Boundary { index: LogIndex(1), term: Term(1), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(1), term: Term(1), ..FlushPoint::default() });
     world.run_until(|tree| tree.is_idle());
     for (key, hash) in &rows {
         if let Get::OnDisk(probe) = tree.get(key, *hash, Timestamp::MAX, |_, _| ()) {

@@ -6,27 +6,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use pinion_io::Mono;
 use pinion_lsm::Timestamp;
-use pinion_shard::clock::{Anchor, Grant, Rate, Word};
+use pinion_shard::clock::{Anchor, Grant, Rate, TimestampAllocator};
 
 /// A word that may issue for the whole bench.
-fn word() -> Word {
-    let word = Word::new();
-    word.publish(Grant {
+fn allocator() -> TimestampAllocator {
+    let allocator = TimestampAllocator::new();
+    allocator.publish(Grant {
         lease_end: Mono(u64::MAX),
         ceiling: Timestamp::MAX,
         time_ms_max: 1_000,
         anchor: Anchor { mono: Mono(0), unix_nanos: 0, rate: Rate::Even },
     });
-    word
+    allocator
 }
 
 fn timestamps(criterion: &mut Criterion) {
-    let word = Arc::new(word());
+    let allocator = Arc::new(allocator());
     let mut group = criterion.benchmark_group("timestamps");
     for count in [1, 16] {
         group.throughput(Throughput::Elements(count));
         group.bench_function(format!("ranges of {count}"), |bencher| {
-            bencher.iter(|| word.take(count, Mono(1)).expect("the grant covers the bench"));
+            bencher.iter(|| allocator.take(count, Mono(1)).expect("the grant covers the bench"));
         });
     }
     group.throughput(Throughput::Elements(1));
@@ -35,10 +35,10 @@ fn timestamps(criterion: &mut Criterion) {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 while !stop.load(Ordering::Relaxed) {
-                    word.take(1, Mono(1)).expect("the grant covers the bench");
+                    allocator.take(1, Mono(1)).expect("the grant covers the bench");
                 }
             });
-            bencher.iter(|| word.take(1, Mono(1)).expect("the grant covers the bench"));
+            bencher.iter(|| allocator.take(1, Mono(1)).expect("the grant covers the bench"));
             stop.store(true, Ordering::Relaxed);
         });
     });

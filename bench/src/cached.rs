@@ -1,6 +1,6 @@
 //! The block cache under skewed reads: rows that fill a block each, on a simulated disk.
 
-use pinion_lsm::{Boundary, Cell, Get, Timestamp};
+use pinion_lsm::{Cell, FlushPoint, Get, Timestamp};
 use pinion_wal::LogIndex;
 
 use crate::rows::{Rows, row};
@@ -25,7 +25,7 @@ pub fn run(options: &Trace) -> Result<(), String> {
         let value: [u8; VALUE_BYTES] = std::array::from_fn(|_| rng.u8(..));
         tree.put(key, *hash, Timestamp(1), Cell::Inline(&value));
     }
-    tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
     world.run_until(|tree| tree.is_idle());
     let mut is_hit = |number: u32| {
         let (key, hash) = &rows[number as usize];

@@ -49,7 +49,7 @@ pub use outputs::{Outputs, write_file};
 pub use report::Report;
 pub use schedule::Pace;
 pub use timeline::Progress;
-use timeline::{Desk, Exchange};
+use timeline::{Exchange, Submitter};
 
 /// Requests a connection of a preload has under way.
 const PRELOAD_PIPELINE: u32 = 64;
@@ -138,7 +138,7 @@ fn run_threads(options: &Options) -> Result<Report, LoadError> {
     let (wrong, refreshes) = std::sync::mpsc::channel();
     // All are connected before any begins.
     let drivers = (0..threads).map(|thread| {
-        let desk = Desk { thread, exchange: &exchange, sender: parts.clone() };
+        let desk = Submitter { thread, exchange: &exchange, sender: parts.clone() };
         let cluster = topology.as_ref().map(|topology| (topology, wrong.clone()));
         Driver::connect(options, desk, &count, cluster)
     });

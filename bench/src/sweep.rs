@@ -37,7 +37,7 @@ pub struct Options {
 
 /// A rate that was tried.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Step {
+pub struct RateTrial {
     /// Operations per second asked for.
     pub asked: f64,
     /// Operations per second answered without an error.
@@ -52,7 +52,7 @@ pub struct Step {
     pub kept: bool,
 }
 
-impl Step {
+impl RateTrial {
     fn new(asked: f64, p99_max: f64, report: &Report) -> Self {
         let (rate, p99) = (report.rate(), report.micros(0.99));
         let kept = p99 <= p99_max && report.errors() == 0 && rate >= asked * RATE_KEPT;
@@ -78,8 +78,8 @@ fn micros(text: &str) -> Result<f64, String> {
 pub fn bisect(
     most: f64,
     precision: f64,
-    mut attempt: impl FnMut(f64) -> Result<Step, LoadError>,
-) -> Result<(f64, Vec<Step>), LoadError> {
+    mut attempt: impl FnMut(f64) -> Result<RateTrial, LoadError>,
+) -> Result<(f64, Vec<RateTrial>), LoadError> {
     let (mut kept, mut missed) = (0.0, most);
     let mut steps = Vec::new();
     loop {
@@ -99,7 +99,7 @@ pub fn bisect(
 }
 
 /// The steps as CSV, by rate.
-fn csv(steps: &[Step]) -> String {
+fn csv(steps: &[RateTrial]) -> String {
     let mut sorted = steps.to_vec();
     sorted.sort_by(|a, b| a.asked.total_cmp(&b.asked));
     let mut text = String::from("rate_asked,rate,p50_us,p99_us,p999_us,kept\n");
@@ -111,10 +111,10 @@ fn csv(steps: &[Step]) -> String {
 }
 
 /// Latency against rate, with the promise.
-fn picture(title: &str, steps: &[Step], p99_max: f64) -> Result<String, LoadError> {
+fn picture(title: &str, steps: &[RateTrial], p99_max: f64) -> Result<String, LoadError> {
     let mut sorted = steps.to_vec();
     sorted.sort_by(|a, b| a.rate.total_cmp(&b.rate));
-    let line = |name: &str, of: fn(&Step) -> f64| {
+    let line = |name: &str, of: fn(&RateTrial) -> f64| {
         Line::new(name, sorted.iter().map(|step| (step.rate, of(step))).collect()).marked()
     };
     let most = sorted.last().map_or(0.0, |step| step.rate);
@@ -162,7 +162,7 @@ pub fn run(options: &Options) -> Result<String, LoadError> {
         open.seed = open.seed.wrapping_add(1);
         (open.rate, open.preload, open.requests) = (Some(asked), false, None);
         let report = load::run(&open)?;
-        let step = Step::new(asked, options.p99, &report);
+        let step = RateTrial::new(asked, options.p99, &report);
         say(format_args!("{}: {report}", if step.kept { "kept" } else { "missed" }));
         Ok(step)
     })?;
@@ -207,16 +207,16 @@ mod tests {
                 (load::run(&options.load), options)
             },
         );
-        let step = Step::new(300.0, options.p99, &report.expect("it runs"));
+        let step = RateTrial::new(300.0, options.p99, &report.expect("it runs"));
         // A busy machine may end a little late; counted by replies it would be twice as many.
         assert!((200.0..301.0).contains(&step.rate), "{step:?}");
         assert_eq!(step.kept, step.rate >= 297.0, "{step:?}");
     }
 
     /// A server that keeps its promise up to `bound` requests per second.
-    fn search(bound: f64, most: f64) -> (f64, Vec<Step>) {
+    fn search(bound: f64, most: f64) -> (f64, Vec<RateTrial>) {
         let attempt = |asked: f64| {
-            Ok(Step { asked, rate: asked, p50: 1.0, p99: asked, p999: 3.0, kept: asked <= bound })
+            Ok(RateTrial { asked, rate: asked, p50: 1.0, p99: asked, p999: 3.0, kept: asked <= bound })
         };
         bisect(most, 0.05, attempt).expect("nothing fails")
     }

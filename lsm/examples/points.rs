@@ -9,7 +9,7 @@ use pinion_io::Ticks;
 use pinion_io::disk::direct::DirectDisk;
 use pinion_io::disk::{Disk, block_on};
 use pinion_io::task::Tasks;
-use pinion_lsm::{Boundary, Cache, Cell, Engine, Get, Hint, Options, Timestamp, Tree, TreeId};
+use pinion_lsm::{Cache, Cell, Engine, FlushPoint, Get, Hint, Options, Timestamp, Tree, TreeId};
 use pinion_wal::LogIndex;
 
 const KEYS: u64 = 1_000_000;
@@ -147,7 +147,7 @@ fn main() {
 
     let start = cpu_nanos();
     tree.set_safe_point(Timestamp(2 * READS + 3));
-    tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
     block_on(&disk, &mut driver, Some(&mut tasks), async {
         while !tree.is_idle() {
             pinion_io::task::yield_now().await;

@@ -34,9 +34,9 @@ use rustc_hash::FxHashMap;
 
 use crate::blob::{BlobFile, Value};
 use crate::format::Origin;
-use crate::gate::Throttle;
 use crate::ids::TreeId;
 use crate::row_cache::{Balance, RowCache};
+use crate::semaphore::ByteSemaphore;
 use crate::slab::{PIECE_BYTES_MIN, Slab, prefetch};
 use crate::table::block::Block;
 use crate::table::{Meta, Partition};
@@ -138,7 +138,7 @@ const FORGOTTEN_AT_ONCE: usize = 500;
 pub struct Cache {
     slab: Slab,
     inner: Rc<RefCell<Inner>>,
-    reads: Throttle,
+    reads: ByteSemaphore,
     rows: Rc<RowCache>,
 }
 
@@ -259,7 +259,7 @@ impl Cache {
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         let inner = Inner { budget: bytes, ..Inner::default() };
-        let reads = Throttle::new(read_bytes_max(bytes));
+        let reads = ByteSemaphore::new(read_bytes_max(bytes));
         Self { slab: Slab::new(), inner: Rc::new(RefCell::new(inner)), reads, rows: Rc::default() }
     }
 
@@ -276,7 +276,7 @@ impl Cache {
     }
 
     /// What bounds the reads in flight.
-    pub(crate) const fn reads(&self) -> &Throttle {
+    pub(crate) const fn reads(&self) -> &ByteSemaphore {
         &self.reads
     }
 

@@ -12,17 +12,17 @@ use pinion_io::task::{Class, Spawner};
 use pinion_wal::LogIndex;
 
 use crate::backlog::{Backlog, Backlogs};
-use crate::boundary::Boundary;
 use crate::cache::Cache;
-use crate::crew::{Crew, Member};
+use crate::compaction_pool::{CompactionPool, Member};
 use crate::error::{OpenError, Poison};
+use crate::flush_point::FlushPoint;
 use crate::format::{FileNumber, number_of_name, tree_dir, tree_of_dir};
-use crate::gate::{Throttle, Timer};
 use crate::ids::TreeId;
 use crate::memtable::Memtable;
 use crate::metrics::{Findings, ScrubMetrics, TreeMetrics};
 use crate::options::Options;
 use crate::scrub::Scrubber;
+use crate::semaphore::{ByteSemaphore, Timer};
 use crate::table::Damage;
 use crate::tokens::{IoClass, TokenUse, Tokens};
 use crate::tree::checkpoint::{UNFINISHED, remove_all};
@@ -65,16 +65,16 @@ pub(crate) struct EngineShared {
     /// Bytes of all memtables above which trees have no room.
     pub memtable_bytes_max: StdCell<usize>,
     /// Lets in so many compactions of this core at a time.
-    pub compactions: Throttle,
+    pub compactions: ByteSemaphore,
     /// Held by each tree whose compactions are behind, and by the engine.
     pub behind: Arc<()>,
     pub backlogs: Backlogs,
     /// Bytes of the tables that they read, and of the values that they write anew.
     pub compacting_bytes: StdCell<u64>,
     /// Lets in who writes such a value.
-    pub moving: Throttle,
+    pub moving: ByteSemaphore,
     /// Limits the flushes of long rows.
-    pub flushing: Throttle,
+    pub flushing: ByteSemaphore,
     pub tokens: Tokens,
     member: RefCell<Rc<Member>>,
     pub timer: Timer,
@@ -116,13 +116,13 @@ impl Engine {
             memtable_bytes_max: StdCell::new(options.memtable_bytes_max),
             tokens: Tokens::new(options.disk_bytes_per_second),
             options,
-            compactions: Throttle::new(COMPACTION_SHARES_MAX),
+            compactions: ByteSemaphore::new(COMPACTION_SHARES_MAX),
             behind: Arc::default(),
             backlogs: Backlogs::default(),
             compacting_bytes: StdCell::new(0),
-            moving: Throttle::new(MOVING_BYTES_MAX),
-            flushing: Throttle::new(FLUSHING_BYTES_MAX),
-            member: RefCell::new(Rc::new(Member::new(Crew::new(1), 0))),
+            moving: ByteSemaphore::new(MOVING_BYTES_MAX),
+            flushing: ByteSemaphore::new(FLUSHING_BYTES_MAX),
+            member: RefCell::new(Rc::new(Member::new(CompactionPool::new(1), 0))),
             timer: Timer::default(),
             scrubber,
             findings: Rc::default(),
@@ -139,7 +139,7 @@ impl Engine {
     ///
     /// # Errors
     /// When the disk fails, the tree is damaged, or it is open already.
-    pub async fn open_tree(&self, id: TreeId) -> Result<(Tree, Boundary), OpenError> {
+    pub async fn open_tree(&self, id: TreeId) -> Result<(Tree, FlushPoint), OpenError> {
         self.open_tree_behind(id, LogIndex(1)).await
     }
 
@@ -147,7 +147,11 @@ impl Engine {
     ///
     /// # Errors
     /// When they do not, and like [`Engine::open_tree`].
-    pub async fn open_tree_behind(&self, id: TreeId, first: LogIndex) -> Result<(Tree, Boundary), OpenError> {
+    pub async fn open_tree_behind(
+        &self,
+        id: TreeId,
+        first: LogIndex,
+    ) -> Result<(Tree, FlushPoint), OpenError> {
         self.open(id, Opening::Behind(first)).await
     }
 
@@ -160,7 +164,7 @@ impl Engine {
         Ok(self.open(id, Opening::Superseding).await?.0)
     }
 
-    async fn open(&self, id: TreeId, opening: Opening) -> Result<(Tree, Boundary), OpenError> {
+    async fn open(&self, id: TreeId, opening: Opening) -> Result<(Tree, FlushPoint), OpenError> {
         self.claim(id)?;
         let opened = Tree::open(id, self.shared.clone(), opening).await;
         let mut trees = self.shared.trees.borrow_mut();
@@ -174,8 +178,8 @@ impl Engine {
         trees.insert(id, Slot::Open(Rc::downgrade(&tree.shared)));
         drop(trees);
         tree.shared.start_jobs();
-        let boundary = tree.flushed();
-        Ok((tree, boundary))
+        let flush_point = tree.flushed();
+        Ok((tree, flush_point))
     }
 
     /// The trees on the disk, open or not, in order.
@@ -258,8 +262,8 @@ impl Engine {
     ///
     /// # Panics
     /// When the crew has no such number.
-    pub fn join(&self, crew: &Crew, number: usize) {
-        self.shared.member.replace(Rc::new(Member::new(crew.clone(), number)));
+    pub fn join(&self, compaction_pool: &CompactionPool, number: usize) {
+        self.shared.member.replace(Rc::new(Member::new(compaction_pool.clone(), number)));
     }
 
     /// This thread has worked for so many microseconds on something else than flushes and compactions. From a tenth of its time on

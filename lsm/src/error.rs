@@ -56,7 +56,7 @@ pub enum Flaw {
     /// A manifest removes a table that is not there, or adds one that is: its number is `found`.
     Table,
     /// The boundary goes back: from the entry `expected` to the entry `found`, or to a lower term.
-    Boundary,
+    FlushPoint,
     /// The order of rows in a table.
     Order,
     /// A table refers to a blob file that is not there, or to more than it holds: its number is `found`.
@@ -82,7 +82,7 @@ impl fmt::Display for Flaw {
             Self::Span => "span of keys or timestamps of a table",
             Self::Overlap => "number of a table that overlaps another one of its level",
             Self::Table => "number of a table that is added twice or removed without being there",
-            Self::Boundary => "flushed log position",
+            Self::FlushPoint => "flushed log position",
             Self::Order => "order of rows",
             Self::Blob => "number of a blob file",
             Self::Authentication => "validity of the authentication tag",

@@ -89,10 +89,10 @@
 //! | when | what |
 //! |---|---|
 //! | before the start | sees to it that no other process uses the directory, and that many files may be open: every table and blob file stays so |
-//! | at the start | calls [`Engine::remove_leftovers`], opens its trees, puts again what its log holds behind the [`Boundary`] of each, and names the safe point again: it is not stored |
+//! | at the start | calls [`Engine::remove_leftovers`], opens its trees, puts again what its log holds behind the [`FlushPoint`] of each, and names the safe point again: it is not stored |
 //! | before it admits a write | asks [`Tree::room`]; the put itself refuses nothing |
 //! | every turn | calls [`Engine::tick`], runs the tasks and drives the disk: flushes and compactions run there |
-//! | other threads have engines, too | may let them [join](Engine::join) a [`Crew`], in which idle ones compact for the others |
+//! | other threads have engines, too | may let them [join](Engine::join) a [`CompactionPool`], in which idle ones compact for the others |
 //! | [`Options::disk_bytes_per_second`] is to cover its log and its copies, too | calls [`Engine::note_log_bytes`] every turn, and awaits [`Tree::take_snapshot_tokens`] |
 //! | [`Tree::should_seal`] | calls [`Tree::seal`] between two entries of its log |
 //! | [`Tree::flushed`] has reached an entry | may drop its log up to there: so far rows are durable, and no further |
@@ -105,19 +105,17 @@
 
 mod backlog;
 mod blob;
-mod boundary;
 mod buffers;
 mod cache;
 mod cell;
 mod compact;
-mod crew;
+mod compaction_pool;
 mod engine;
 mod error;
+mod flush_point;
 mod format;
-mod gate;
 mod hash;
 mod ids;
-mod keep;
 mod manifest;
 mod memtable;
 mod metrics;
@@ -125,22 +123,24 @@ mod options;
 mod regions;
 mod row_cache;
 mod scrub;
+mod semaphore;
 mod slab;
 mod table;
-mod tact;
 #[cfg(test)]
 mod testing;
 mod tokens;
 pub mod tree;
 mod version;
+mod warming;
+mod write_pacing;
 
 pub use backlog::Backlog;
-pub use boundary::Boundary;
 pub use cache::{Cache, CacheMetrics};
 pub use cell::{Cell, OwnedCell};
-pub use crew::Crew;
+pub use compaction_pool::CompactionPool;
 pub use engine::{Engine, LEFTOVER_PREFIXES};
 pub use error::{CheckpointError, Corruption, Flaw, OpenError, Poison, ReadError};
+pub use flush_point::FlushPoint;
 pub use hash::hash_of;
 pub use ids::{Timestamp, TreeId};
 pub use metrics::{Lookups, ReadMetrics, ScrubMetrics, TreeMetrics, Work};

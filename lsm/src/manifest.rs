@@ -16,8 +16,8 @@ use pinion_io::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError, D
 use sealed::RecordKeys;
 
 use crate::blob::{BlobInfo, Share, garbage};
-use crate::boundary::Boundary;
 use crate::error::{Flaw, OpenError};
+use crate::flush_point::FlushPoint;
 use crate::format::{
     FORMAT_VERSION, FileNumber, Origin, Put, Take, checksum, corruption, manifest_path, tree_dir,
 };
@@ -43,7 +43,7 @@ pub(crate) type Misfit = (Flaw, u64, u64);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct State {
     pub next_number: u64,
-    pub boundary: Boundary,
+    pub flush_point: FlushPoint,
     /// Tables with their levels.
     pub tables: BTreeMap<FileNumber, (usize, TableInfo)>,
     /// The blob files that tables refer to.
@@ -70,12 +70,12 @@ impl State {
             self.next_number = self.next_number.max(number.max(table.file).0 + 1);
         }
         self.apply_blobs(edit)?;
-        if let Some(boundary) = &edit.boundary {
-            let before = &self.boundary;
-            if boundary.index < before.index || boundary.term < before.term {
-                return Err((Flaw::Boundary, before.index.0, boundary.index.0));
+        if let Some(flush_point) = &edit.flush_point {
+            let before = &self.flush_point;
+            if flush_point.index < before.index || flush_point.term < before.term {
+                return Err((Flaw::FlushPoint, before.index.0, flush_point.index.0));
             }
-            self.boundary = boundary.clone();
+            self.flush_point = flush_point.clone();
         }
         if let Some(number) = edit.next_number {
             if number > FileNumber::MAX {
@@ -157,7 +157,7 @@ impl State {
         Edit {
             tree: Some(tree),
             next_number: Some(FileNumber(self.next_number)),
-            boundary: Some(self.boundary.clone()),
+            flush_point: Some(self.flush_point.clone()),
             added: self.tables.values().cloned().collect(),
             removed: Vec::new(),
             blobs: self.blobs.values().cloned().collect(),
@@ -512,9 +512,9 @@ mod tests {
         }
     }
 
-    fn boundary(index: u64, term: u64) -> Option<Boundary> {
+    fn flush_point(index: u64, term: u64) -> Option<FlushPoint> {
         let (index, term) = (pinion_wal::LogIndex(index), pinion_wal::Term(term));
-        Some(Boundary { index, term, ..Boundary::default() })
+        Some(FlushPoint { index, term, ..FlushPoint::default() })
     }
 
     /// A manifest with right checksums that holds these edits, and what is read from it.
@@ -557,7 +557,7 @@ mod tests {
         Edit {
             tree: Some(TreeId(16)),
             next_number,
-            boundary: boundary(9, 2),
+            flush_point: flush_point(9, 2),
             added: tables.into(),
             blobs: vec![blobs(3, 6_000)],
             ..Edit::default()
@@ -589,8 +589,8 @@ mod tests {
             (added(1, table(7, "a", "z")), Flaw::Overlap, 2, 7),
             (added(0, table(2, "g", "h")), Flaw::Table, 0, 2),
             (Edit { removed: vec![FileNumber(3)], ..Edit::default() }, Flaw::Table, 0, 3),
-            (Edit { boundary: boundary(8, 2), ..Edit::default() }, Flaw::Boundary, 9, 8),
-            (Edit { boundary: boundary(10, 1), ..Edit::default() }, Flaw::Boundary, 9, 10),
+            (Edit { flush_point: flush_point(8, 2), ..Edit::default() }, Flaw::FlushPoint, 9, 8),
+            (Edit { flush_point: flush_point(10, 1), ..Edit::default() }, Flaw::FlushPoint, 9, 10),
             (
                 Edit { next_number: Some(FileNumber(u64::MAX)), ..Edit::default() },
                 Flaw::Number,
@@ -645,7 +645,7 @@ mod tests {
     /// D3: mutated edits behind right checksums never end in a panic, and what is accepted holds the invariants.
     #[test]
     fn fuzzed_edits_never_panic() {
-        let later = Edit { removed: vec![FileNumber(2)], boundary: boundary(11, 2), ..Edit::default() };
+        let later = Edit { removed: vec![FileNumber(2)], flush_point: flush_point(11, 2), ..Edit::default() };
         let parted =
             Edit { added: vec![(1, table(7, "g", "k").narrowed(b"g", b"i", true))], ..Edit::default() };
         let corpus = [whole().encode(), later.encode(), parted.encode()];

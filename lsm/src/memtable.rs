@@ -258,7 +258,7 @@ impl Inner {
 
     /// The newest version of a key.
     #[inline(always)]
-    fn find(&self, key: &[u8], hash: u64) -> Option<(points::Place, Ref, arena::Entry<'_>)> {
+    fn find(&self, key: &[u8], hash: u64) -> Option<(points::KeyLocation, Ref, arena::Entry<'_>)> {
         let mut entry = None;
         let (place, newest) = self.points.find(
             hash,

@@ -59,7 +59,7 @@ pub struct Work {
     pub compaction_bytes: u64,
     /// Compactions that wrote a table anew for the garbage in its blob files alone.
     pub blob_rewrites: u64,
-    /// Sub-compactions that other engines of the [`Crew`](crate::Crew) have done.
+    /// Sub-compactions that other engines of the [`CompactionPool`](crate::CompactionPool) have done.
     pub jobs_lent: u64,
     /// Bytes that flushes and compactions have written, those included that are under way or were given up.
     pub written_bytes: u64,

@@ -26,7 +26,7 @@ pub struct Options {
     /// How much larger each deeper level is; at least 2. The sizes follow from that of the largest level and from what flushes write, as in Dong et al.:
     /// "Optimizing Space Amplification in RocksDB", CIDR 2017.
     pub level_growth: u64,
-    /// A compaction that reads at least this many bytes may be done by idle engines of the [`Crew`](crate::Crew).
+    /// A compaction that reads at least this many bytes may be done by idle engines of the [`CompactionPool`](crate::CompactionPool).
     pub lent_bytes_min: u64,
     /// A manifest is replaced by a new one after this many bytes, or twice its first record if that is more.
     pub manifest_bytes_max: u64,

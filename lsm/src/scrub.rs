@@ -16,7 +16,7 @@ use crate::engine::EngineShared;
 use crate::error::ReadError;
 use crate::hash::hash_of;
 use crate::metrics::ScrubMetrics;
-use crate::table::{Check, Step, Table};
+use crate::table::{Check, CheckProgress, Table};
 use crate::tokens::{IoClass, Slack};
 use crate::tree::TreeShared;
 
@@ -64,7 +64,7 @@ impl Left {
     }
 
     /// Reads the next piece; none if the file is gone. If it `gives_up`, what the disk does not read counts as damage.
-    async fn go_on(&mut self, gives_up: bool) -> Option<Result<Step, ReadError>> {
+    async fn go_on(&mut self, gives_up: bool) -> Option<Result<CheckProgress, ReadError>> {
         Some(match self {
             Self::Table(table, check) => {
                 let check = check.get_or_insert_with(Check::new);
@@ -178,12 +178,12 @@ impl EngineShared {
             let was_damaged = next.is_damaged();
             match next.go_on(pass.failures >= TRIES).await {
                 None => self.end_file(pass),
-                Some(Ok(Step::Read(bytes))) => {
+                Some(Ok(CheckProgress::Read(bytes))) => {
                     pass.failures = 0;
                     self.scrubber.count(|metrics| metrics.bytes += bytes);
                     return bytes;
                 }
-                Some(Ok(Step::Over { misread })) => {
+                Some(Ok(CheckProgress::Over { misread })) => {
                     let is_mended = was_damaged && !next.is_damaged();
                     self.end_file(pass);
                     self.scrubber.count(|metrics| metrics.misread += u64::from(misread));

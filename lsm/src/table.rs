@@ -27,7 +27,7 @@ mod walk;
 
 pub(crate) use ahead::ReadAhead;
 pub(crate) use build::{TableBuilder, TableOptions};
-pub(crate) use check::{Check, Step};
+pub(crate) use check::{Check, CheckProgress};
 pub use damage::Damage;
 pub(crate) use damage::Quarantine;
 pub(crate) use partition::{BlockPlace, Meta, Partition};

@@ -1,4 +1,4 @@
-//! I/O tokens: one rate of bytes for all that the engines of a [crew](crate::Crew) and their logs read and write, spent by rank.
+//! I/O tokens: one rate of bytes for all that the engines of a [crew](crate::CompactionPool) and their logs read and write, spent by rank.
 //!
 //! A durable write of the log waits until the disk has stored what came before it, whoever wrote that: on a disk of 300 MB/s it takes
 //! 0.4 ms alone, 1.3 ms beside 100 MB/s, and 8 ms beside as much as the disk takes. So each [class](IoClass) gets what those above it leave of
@@ -137,7 +137,7 @@ impl EngineShared {
         if bytes >= PORTION_BYTES {
             self.charge(class, bytes, Slack::WHOLE);
             if class == IoClass::Log {
-                self.member().tact().note_log(self.timer.now(), bytes);
+                self.member().write_pacing().note_log(self.timer.now(), bytes);
             }
         }
     }

@@ -2,7 +2,6 @@
 
 mod author;
 mod blobs;
-mod brake;
 mod cached;
 pub mod checkpoint;
 mod compaction;
@@ -19,6 +18,7 @@ mod size;
 mod snapshot;
 mod subcompaction;
 mod view;
+mod write_throttle;
 mod written;
 
 use std::cell::{Cell as StdCell, RefCell};
@@ -28,7 +28,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use author::Progress;
-use brake::Brake;
 use bytes::Bytes;
 use cached::Asked;
 pub use cursor::{Cursor, KeyRange, Row};
@@ -42,15 +41,15 @@ pub use size::Sizes;
 pub use snapshot::Snapshot;
 pub(crate) use subcompaction::Job;
 pub use view::View;
+use write_throttle::WriteThrottle;
 pub(crate) use written::Files;
 
 use crate::blob::garbage;
-use crate::boundary::Boundary;
 use crate::cell::{Cell, OwnedCell};
 use crate::compact::{DropBelow, Flushed, Pick};
 use crate::engine::EngineShared;
 use crate::error::{OpenError, ReadError};
-use crate::gate::Gate;
+use crate::flush_point::FlushPoint;
 use crate::hash::hash_of;
 use crate::ids::{Timestamp, TreeId};
 use crate::manifest::{Manifest, State};
@@ -58,6 +57,7 @@ use crate::memtable::Memtable;
 use crate::metrics::{Reads, Spell, TreeMetrics, Work};
 use crate::options::Options;
 use crate::row_cache::{self, Owner};
+use crate::semaphore::Semaphore;
 use crate::table::{BlockPlace, Damage, Table};
 use crate::tokens::IoClass;
 use crate::version::{TablePlace, Version};
@@ -78,7 +78,7 @@ pub(crate) struct TreeShared {
     version: RefCell<Rc<Version>>,
     /// Its name in the row cache.
     owner: StdCell<Owner>,
-    flushed: RefCell<Boundary>,
+    flushed: RefCell<FlushPoint>,
     safe_point: StdCell<Timestamp>,
     /// Timestamps that stay readable below the safe point.
     pins: RefCell<BTreeSet<Timestamp>>,
@@ -96,9 +96,9 @@ pub(crate) struct TreeShared {
     manifest: RefCell<Option<Manifest>>,
     /// The names of the files of that other one, until then.
     superseded: RefCell<Vec<String>>,
-    editing: Gate,
+    editing: Semaphore,
     /// Taken while a checkpoint is made or removed.
-    checkpointing: Gate,
+    checkpointing: Semaphore,
     state: RefCell<State>,
     progress: Arc<Progress>,
     flushing: StdCell<bool>,
@@ -116,7 +116,7 @@ pub(crate) struct TreeShared {
     reads: Rc<Reads>,
     /// While there is no room.
     full: Spell,
-    brake: Brake,
+    write_throttle: WriteThrottle,
     trouble: RefCell<Option<DiskError>>,
 }
 
@@ -131,7 +131,7 @@ struct Memtables {
 #[derive(Clone)]
 struct Sealed {
     memtable: Rc<Memtable>,
-    boundary: Boundary,
+    flush_point: FlushPoint,
     /// Keys that left the tree at the boundary: what this memtable and everything older has of them is gone.
     excised: Option<Rc<Excision>>,
 }
@@ -162,11 +162,11 @@ pub enum FlushState {
 
 /// How far [`Tree::prefetch_next`] has come with a key.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Hint(Step);
+pub struct Hint(NextLookup);
 
 /// What is asked for next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Step {
+enum NextLookup {
     #[default]
     Active,
     Sealed,
@@ -228,7 +228,7 @@ impl Tree {
             engine,
             memtables: RefCell::new(Memtables { active, sealed: VecDeque::new() }),
             version: RefCell::new(Rc::new(opened.version)),
-            flushed: RefCell::new(opened.state.boundary.clone()),
+            flushed: RefCell::new(opened.state.flush_point.clone()),
             safe_point: StdCell::new(Timestamp::ZERO),
             pins: RefCell::default(),
             snapshots: RefCell::default(),
@@ -238,8 +238,8 @@ impl Tree {
             guards: RefCell::default(),
             manifest: RefCell::new(opened.manifest),
             superseded: RefCell::new(opened.superseded),
-            editing: Gate::default(),
-            checkpointing: Gate::default(),
+            editing: Semaphore::default(),
+            checkpointing: Semaphore::default(),
             state: RefCell::new(opened.state),
             flushing: StdCell::new(false),
             rekeying: StdCell::new(false),
@@ -250,7 +250,7 @@ impl Tree {
             work: StdCell::default(),
             reads,
             full: Spell::default(),
-            brake: Brake::default(),
+            write_throttle: WriteThrottle::default(),
             trouble: RefCell::default(),
         };
         Ok(Self { shared: Rc::new(shared) })
@@ -322,69 +322,73 @@ impl Tree {
     #[inline]
     pub fn prefetch_next(&self, key: &[u8], hash: u64, hint: &mut Hint) -> bool {
         hint.0 = match hint.0 {
-            Step::Active => self.prefetch_active(key, hash),
-            Step::Sealed => self.prefetch_sealed(key, hash),
-            Step::Page => {
+            NextLookup::Active => self.prefetch_active(key, hash),
+            NextLookup::Sealed => self.prefetch_sealed(key, hash),
+            NextLookup::Page => {
                 self.shared.rows().prefetch_slots(hash);
-                Step::CachedRow
+                NextLookup::CachedRow
             }
-            Step::CachedRow if self.shared.rows().prefetch_row(hash) => Step::Done,
-            Step::CachedRow => self.prefetch_filters(key, hash),
-            Step::Filter => {
+            NextLookup::CachedRow if self.shared.rows().prefetch_row(hash) => NextLookup::Done,
+            NextLookup::CachedRow => self.prefetch_filters(key, hash),
+            NextLookup::Filter => {
                 let version = self.shared.version.borrow();
                 let mut places = version.places(key).filter_map(|place| {
-                    Some(Step::Block(place, version.table_at(place)?.prefetch_place(key, hash)?))
+                    Some(NextLookup::Block(place, version.table_at(place)?.prefetch_place(key, hash)?))
                 });
-                places.next().unwrap_or(Step::Done)
+                places.next().unwrap_or(NextLookup::Done)
             }
-            Step::Block(place, block) => {
+            NextLookup::Block(place, block) => {
                 if let Some(table) = self.shared.version.borrow().table_at(place) {
                     table.prefetch_block(block);
                 }
-                Step::Row(place, block)
+                NextLookup::Row(place, block)
             }
-            Step::Row(place, block) => {
+            NextLookup::Row(place, block) => {
                 if let Some(table) = self.shared.version.borrow().table_at(place) {
                     table.prefetch_row(block, hash);
                 }
-                Step::Done
+                NextLookup::Done
             }
-            Step::Done => Step::Done,
+            NextLookup::Done => NextLookup::Done,
         };
-        hint.0 != Step::Done
+        hint.0 != NextLookup::Done
     }
 
     #[inline]
-    fn prefetch_active(&self, key: &[u8], hash: u64) -> Step {
+    fn prefetch_active(&self, key: &[u8], hash: u64) -> NextLookup {
         let memtables = self.shared.memtables.borrow();
         if memtables.active.prefetch_entry(hash) {
-            return Step::Done;
+            return NextLookup::Done;
         }
         if memtables.sealed.is_empty() {
             return self.prefetch_flushed(key, hash);
         }
         memtables.sealed.iter().for_each(|sealed| sealed.memtable.prefetch_slot(hash));
-        Step::Sealed
+        NextLookup::Sealed
     }
 
-    fn prefetch_sealed(&self, key: &[u8], hash: u64) -> Step {
+    fn prefetch_sealed(&self, key: &[u8], hash: u64) -> NextLookup {
         let memtables = self.shared.memtables.borrow();
         if memtables.sealed.iter().any(|sealed| sealed.memtable.prefetch_entry(hash)) {
-            return Step::Done;
+            return NextLookup::Done;
         }
         self.prefetch_flushed(key, hash)
     }
 
     #[inline]
-    fn prefetch_flushed(&self, key: &[u8], hash: u64) -> Step {
-        if self.shared.rows().prefetch_place(hash) { Step::Page } else { self.prefetch_filters(key, hash) }
+    fn prefetch_flushed(&self, key: &[u8], hash: u64) -> NextLookup {
+        if self.shared.rows().prefetch_place(hash) {
+            NextLookup::Page
+        } else {
+            self.prefetch_filters(key, hash)
+        }
     }
 
     #[inline]
-    fn prefetch_filters(&self, key: &[u8], hash: u64) -> Step {
+    fn prefetch_filters(&self, key: &[u8], hash: u64) -> NextLookup {
         let version = self.shared.version.borrow();
         version.candidates(key, Timestamp::MAX).for_each(|table| table.prefetch_filter(key, hash));
-        Step::Filter
+        NextLookup::Filter
     }
 
     /// Gives `with` the newest version at or before `at`, if memory holds the answer. Allocates nothing unless the
@@ -447,13 +451,13 @@ impl Tree {
             .inspect(|(at, cell)| self.shared.cache_row(asked, *at, cell.borrow(), row_cache::Source::Disk)))
     }
 
-    /// Whether another engine of the [`Crew`](crate::Crew) has little work of its own.
+    /// Whether another engine of the [`CompactionPool`](crate::CompactionPool) has little work of its own.
     #[must_use]
     pub fn has_idle_sibling(&self) -> bool {
         self.shared.engine.has_idle_sibling()
     }
 
-    /// Calls `step` until it returns a result: on idle engines of the [`Crew`](crate::Crew), or else in a task
+    /// Calls `step` until it returns a result: on idle engines of the [`CompactionPool`](crate::CompactionPool), or else in a task
     /// of this engine. One call should take a few microseconds.
     pub async fn offload<T: Send + 'static>(&self, step: impl FnMut() -> Option<T> + Send + 'static) -> T {
         self.shared.engine.offload(step).await
@@ -490,18 +494,18 @@ impl Tree {
     }
 
     /// Ends the active memtable at an entry boundary: it holds exactly the rows after the previous boundary up to
-    /// `boundary`. Its flush then runs in the background, after those sealed before.
+    /// `flush_point`. Its flush then runs in the background, after those sealed before.
     ///
     /// # Panics
-    /// When `boundary` lies before the previous one.
-    pub fn seal(&self, boundary: Boundary) {
-        let previous = self.shared.sealed_boundary();
-        assert!(boundary.index >= previous, "sealed at {} after {previous}", boundary.index);
-        self.seal_without(None, boundary);
+    /// When `flush_point` lies before the previous one.
+    pub fn seal(&self, flush_point: FlushPoint) {
+        let previous = self.shared.sealed_flush_point();
+        assert!(flush_point.index >= previous, "sealed at {} after {previous}", flush_point.index);
+        self.seal_without(None, flush_point);
     }
 
     /// Ends the active memtable, and takes what is `excised` out of it and of everything before it.
-    fn seal_without(&self, excised: Option<Rc<Excision>>, boundary: Boundary) {
+    fn seal_without(&self, excised: Option<Rc<Excision>>, flush_point: FlushPoint) {
         if excised.is_some() {
             self.detach_snapshots();
         }
@@ -509,7 +513,7 @@ impl Tree {
         let mut memtables = self.shared.memtables.borrow_mut();
         let memtable = std::mem::replace(&mut memtables.active, active);
         memtable.seal();
-        memtables.sealed.push_front(Sealed { memtable, boundary, excised });
+        memtables.sealed.push_front(Sealed { memtable, flush_point, excised });
         drop(memtables);
         self.shared.start_jobs();
     }
@@ -524,7 +528,7 @@ impl Tree {
 
     /// How far the tables reach, durably: the log up to here may be dropped.
     #[must_use]
-    pub fn flushed(&self) -> Boundary {
+    pub fn flushed(&self) -> FlushPoint {
         self.shared.flushed.borrow().clone()
     }
 
@@ -594,9 +598,10 @@ impl Tree {
             (memtable_bytes_max.saturating_sub(engine.memtable_bytes()), memtable_bytes_max / 4);
         // While a flush pauses, whose ever it is, waiting does not help: who finds no room is told so soon.
         let left = if left < quarter && engine.paused().is_some() { quarter } else { left };
-        let bytes_per_second = brake::bytes_per_second((excess, engine.trees_behind()), left, quarter);
+        let bytes_per_second =
+            write_throttle::bytes_per_second((excess, engine.trees_behind()), left, quarter);
         let row_bytes = self.shared.memtables.borrow().active.row_bytes();
-        self.shared.brake.holds(row_bytes, bytes_per_second, &engine.timer)
+        self.shared.write_throttle.holds(row_bytes, bytes_per_second, &engine.timer)
     }
 
     /// Whether level 0 is full and stays so because damaged tables, which are left alone, stand in the way.
@@ -739,7 +744,7 @@ impl TreeShared {
             },
             reads: self.reads.metrics(),
             full_nanos: self.full.nanos(self.engine.timer.now()),
-            slowed_nanos: self.brake.held_nanos(),
+            slowed_nanos: self.write_throttle.held_nanos(),
             trouble: self.trouble.borrow().clone(),
         }
     }
@@ -755,8 +760,11 @@ impl TreeShared {
     }
 
     /// The last entry before those of the active memtable.
-    fn sealed_boundary(&self) -> LogIndex {
+    fn sealed_flush_point(&self) -> LogIndex {
         let memtables = self.memtables.borrow();
-        memtables.sealed.front().map_or_else(|| self.flushed.borrow().index, |sealed| sealed.boundary.index)
+        memtables
+            .sealed
+            .front()
+            .map_or_else(|| self.flushed.borrow().index, |sealed| sealed.flush_point.index)
     }
 }

@@ -47,12 +47,12 @@ use pinion_state::{
     ReplyError, ReplyTo, batches,
 };
 use pinion_wal::{GroupId, LogIndex, Position, Term};
-pub use state::Standing;
+pub use state::ReplicaHealth;
 pub(crate) use state::{Event, ReplicaState, Rows};
 pub use waiting::After;
-use waiting::{BatchNumber, Place, Wait, WaitingReads};
+use waiting::{BatchLocation, BatchNumber, Wait, WaitingReads};
 
-use crate::clock::{Fetched, Word};
+use crate::clock::{Fetched, TimestampAllocator};
 use crate::consensus::lease::Lease;
 use crate::consensus::node::{Node, Unreachable};
 use crate::consensus::peer::{Condition, Notice};
@@ -96,7 +96,7 @@ impl Proposed {
 /// What the groups of a core share in a turn.
 pub struct Moment<'a> {
     pub mono: Mono,
-    pub word: &'a Word,
+    pub allocator: &'a TimestampAllocator,
     /// What was fetched from the oracle of another node.
     pub fetched: &'a Fetched,
     pub entry_bytes_max: usize,
@@ -181,7 +181,7 @@ pub struct Group {
     /// How they fared when they answered last in this term, and when that was.
     conditions: Vec<(ReplicaId, (Condition, Mono))>,
     /// Where the last batch went that is not pending.
-    last_place: Place,
+    last_place: BatchLocation,
     /// The highest timestamp proposed, here or by a predecessor.
     last_stamp: Timestamp,
     /// The highest time proposed, here or by a predecessor.
@@ -208,7 +208,7 @@ impl Group {
             node,
             configuration,
             machine,
-            state: ReplicaState::opened(Standing::Sound, Rows::Adopting),
+            state: ReplicaState::opened(ReplicaHealth::Healthy, Rows::Adopting),
             is_set_up: false,
             last_adoption: LogIndex(0),
             overheard: None,
@@ -237,7 +237,7 @@ impl Group {
             backlog: backlog::Backlog::default(),
             confirmed: Vec::new(),
             conditions: Vec::new(),
-            last_place: Place::Refused { before: None },
+            last_place: BatchLocation::Refused { before: None },
             last_stamp,
             last_time_ms,
             served: Timestamp::ZERO,
@@ -400,7 +400,7 @@ impl Group {
         self.unapplied = None;
         // The gate has let them pass for this term only.
         self.refuse_pending(Mono(u64::MAX), ReplyError::TryAgain, out);
-        self.last_place = Place::Refused { before: None };
+        self.last_place = BatchLocation::Refused { before: None };
         self.refuse_waiting(ReplyError::TryAgain, out);
     }
 

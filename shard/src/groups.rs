@@ -14,7 +14,7 @@
 //! | the log of a group is dropped only below what its tables hold durably | D1 |
 
 mod accounts;
-mod attention;
+mod active_groups;
 mod catalog;
 mod counting;
 mod duties;
@@ -80,8 +80,8 @@ use pinion_lsm::Timestamp;
 use pinion_state::{BatchBuf, CoreId, Layout, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo};
 use pinion_wal::{GroupId, Term};
 
-use crate::clock::{Oracle, Word};
-use crate::group::{After, Group, Late, Led, Standing};
+use crate::clock::{Oracle, TimestampAllocator};
+use crate::group::{After, Group, Late, Led, ReplicaHealth};
 
 /// A replica, and what each part keeps about it.
 struct Member {
@@ -114,7 +114,7 @@ pub struct Groups {
     /// Their ids, side by side: a search among thousands of members would miss the cache at every step.
     member_ids: Vec<GroupId>,
     /// Groups of this core whose rows cannot be opened, and why: they refuse to serve, and hold their part of the log.
-    closed: BTreeMap<GroupId, Standing>,
+    closed: BTreeMap<GroupId, ReplicaHealth>,
     vacancies: vacancies::Vacancies,
     /// The counters of the replicas that were closed or retired.
     departed: status::Counters,
@@ -170,7 +170,7 @@ impl Groups {
         let bytes = batch.as_bytes().len();
         let has_room = |held: &usize| held + bytes <= self.env.options.proposal_bytes_max;
         let held =
-            self.env.attention.held_bytes_max.filter(has_room).unwrap_or_else(|| self.proposal_bytes());
+            self.env.active_groups.held_bytes_max.filter(has_room).unwrap_or_else(|| self.proposal_bytes());
         // The batches that fill the budget may be waiting for a record.
         let full = !self.admits(held, bytes) && !batch.is_record() && !planted::is("admission-without-bound");
         if !full {
@@ -187,7 +187,7 @@ impl Groups {
         }
         let held = (held + member.group.busy_bytes()).saturating_sub(before);
         self.mark(at);
-        self.env.attention.held_bytes_max = Some(held);
+        self.env.active_groups.held_bytes_max = Some(held);
     }
 
     /// Whether a batch of so many bytes would be taken for `group` now.
@@ -315,8 +315,8 @@ impl Groups {
             self.ring_alarms();
         }
         let time_ms = self.env.estimated_time_ms();
-        for number in 0..self.env.attention.busy.len() {
-            let at = self.env.attention.busy.get(number);
+        for number in 0..self.env.active_groups.busy.len() {
+            let at = self.env.active_groups.busy.get(number);
             let member = &mut self.members[at];
             let group = &mut member.group;
             group.stranded =
@@ -386,7 +386,7 @@ impl Groups {
         let late = (stirred
             || self.is_called_for_time()
             || !self.late.is_empty()
-            || !self.env.attention.dirty.is_empty())
+            || !self.env.active_groups.dirty.is_empty())
         .then_some(self.env.now.mono);
         let timeless =
             (self.waits_for_time() || !self.questions.tokens.is_empty()).then(|| self.next_look_for_time());
@@ -413,14 +413,14 @@ impl Groups {
 
     /// Whether a group could go on if the clock did. Another core may keep the clock, and tells nobody.
     fn waits_for_time(&self) -> bool {
-        let issues = self.env.word.issues(self.env.now.mono);
+        let issues = self.env.allocator.issues(self.env.now.mono);
         let waits = |member: &Member| {
             member.group.leads_ready()
                 && (!member.group.is_set_up
                     || (member.group.is_waiting() && !issues)
                     || member.group.waits_for_level())
         };
-        !self.env.word.is_forsaken() && self.env.wal.writable().is_ok() && self.busy().any(waits)
+        !self.env.allocator.is_forsaken() && self.env.wal.writable().is_ok() && self.busy().any(waits)
     }
 
     /// The groups of this core: those that were opened by id, then the others.
@@ -434,11 +434,11 @@ impl Groups {
 
     /// How a group stands.
     #[must_use]
-    pub fn standing(&self, group: GroupId) -> Option<&Standing> {
+    pub fn replica_health(&self, group: GroupId) -> Option<&ReplicaHealth> {
         self.member(group)
-            .map(|member| member.group.state.standing())
+            .map(|member| member.group.state.replica_health())
             .or_else(|| self.closed.get(&group))
-            .or_else(|| self.vacancies.has(group).then_some(&Standing::Sound))
+            .or_else(|| self.vacancies.has(group).then_some(&ReplicaHealth::Healthy))
     }
 
     /// The term in which this node's replica of a group leads it, if it does.
@@ -480,8 +480,8 @@ impl Groups {
 
     /// The timestamp word of the node.
     #[must_use]
-    pub fn word(&self) -> &Word {
-        &self.env.word
+    pub fn allocator(&self) -> &TimestampAllocator {
+        &self.env.allocator
     }
 
     /// The log.
@@ -506,7 +506,7 @@ impl Groups {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.env.flights.is_empty()
-            && self.env.attention.dirty.is_empty()
+            && self.env.active_groups.dirty.is_empty()
             && self.late.is_empty()
             && self.questions.tokens.is_empty()
             && self.busy().all(|m| m.group.busy_bytes() == 0 && !m.group.is_applying())
@@ -542,7 +542,7 @@ impl Groups {
     }
 
     fn read_time(&mut self) {
-        let time_ms = self.env.word.time_ms(self.env.now.mono);
+        let time_ms = self.env.allocator.time_ms(self.env.now.mono);
         self.env.fetched.set_here(time_ms.is_some());
         match time_ms.or_else(|| self.time_without_oracle()) {
             Some(time_ms) => self.learn_time(time_ms),
@@ -570,8 +570,8 @@ impl Groups {
             self.post_after(flight.since, flight.member, flight.messages);
             self.mark(flight.member);
         }
-        for number in 0..self.env.attention.busy.len() {
-            let at = self.env.attention.busy.get(number);
+        for number in 0..self.env.active_groups.busy.len() {
+            let at = self.env.active_groups.busy.get(number);
             if self.members[at].group.is_applying() {
                 self.mark(at);
             }
@@ -648,7 +648,7 @@ impl Groups {
     /// Why writes of a group are refused now: there is no clock, or the log, or the tables of the group, find no space on the
     /// disk, or its tables are damaged.
     fn refusal(&self, at: usize) -> Option<ReplyError> {
-        if self.env.word.is_forsaken() {
+        if self.env.allocator.is_forsaken() {
             return Some(ReplyError::NoClock);
         }
         if self.env.wal.writable().is_err() {

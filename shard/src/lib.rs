@@ -12,12 +12,13 @@
 //! | `traffic` | samples the load by slot, and keeps its history |
 //! | `scheduler` | decides which ranges split, merge and move |
 //! | `consensus` | Raft, leases and messages between nodes |
-//! | `register` | what the cores of a node share about the cluster |
+//! | `cluster_view` | what the cores of a node share about the cluster |
 //! | `directory` | checks and offline changes of the data directory |
 //! | `group` | one replica of one group |
 //! | `groups` | all groups of a core, over one log and one engine |
 
 pub mod clock;
+pub mod cluster_view;
 pub mod consensus;
 pub mod directory;
 pub mod group;
@@ -25,14 +26,13 @@ mod groups;
 pub mod limits;
 #[cfg(all(test, debug_assertions))]
 mod planted;
-pub mod register;
 pub mod scheduler;
 pub mod traffic;
 
 pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
 pub use group::replica_reads::Freshness;
-pub use group::{After, Led, Standing};
+pub use group::{After, Led, ReplicaHealth};
 #[doc(hidden)]
 pub use groups::{Condition, Outage};
 pub use groups::{

@@ -203,17 +203,14 @@ mod tests {
                     "clock::tests::threads_share_the_word",
                 ],
             ),
-            (
-                "lease-without-end",
-                &["simulation::cluster::tests::a_leader_that_stood_still_answers_nothing_old"],
-            ),
+            ("lease-without-end", &["cluster::tests::a_leader_that_stood_still_answers_nothing_old"]),
             (
                 "lease-after-a-transfer",
                 &["consensus::lease::tests::a_lease_ends_with_its_term_and_with_a_transfer"],
             ),
             (
                 "tail-kept-behind-a-snapshot",
-                &["simulation::cluster::tests::a_tail_that_nobody_else_has_goes_with_a_snapshot"],
+                &["cluster::tests::a_tail_that_nobody_else_has_goes_with_a_snapshot"],
             ),
             (
                 "tail-awaits-timeout",
@@ -226,8 +223,8 @@ mod tests {
             (
                 "missing-rows-ignored",
                 &[
-                    "simulation::cluster::repair::a_damaged_leader_hands_over_to_a_voter_with_rows",
-                    "simulation::cluster::repair::a_stopping_leader_prefers_a_voter_with_rows",
+                    "cluster::repair::a_damaged_leader_hands_over_to_a_voter_with_rows",
+                    "cluster::repair::a_stopping_leader_prefers_a_voter_with_rows",
                 ],
             ),
             (
@@ -240,7 +237,7 @@ mod tests {
             ),
             (
                 "evicted-tail-withheld",
-                &["simulation::cluster::repair::a_replica_without_rows_reads_its_log_for_a_candidate"],
+                &["cluster::repair::a_replica_without_rows_reads_its_log_for_a_candidate"],
             ),
             (
                 "shared-tail-repeated",
@@ -256,14 +253,14 @@ mod tests {
             ),
             (
                 "vacancy-never-votes",
-                &["simulation::cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"],
+                &["cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"],
             ),
             (
                 "vacancy-forgets-log",
-                &["simulation::cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"],
+                &["cluster::placed::a_vacancy_votes_by_the_term_and_the_log_that_it_had"],
             ),
             ("ceiling-ignored", &["clock::tests::nothing_is_issued_beyond_the_bound_on_the_time"]),
-            ("vote-after-restart", &["simulation::cluster::tests::who_has_restarted_helps_nobody_to_power"]),
+            ("vote-after-restart", &["cluster::tests::who_has_restarted_helps_nobody_to_power"]),
             (
                 "left-over-timestamps-used",
                 &["clock::fetched::tests::a_range_serves_what_came_before_it_was_asked_for"],
@@ -274,7 +271,7 @@ mod tests {
             ),
             (
                 "requests-not-combined",
-                &["simulation::cluster::timestamps::a_node_has_one_request_for_timestamps_in_flight"],
+                &["cluster::timestamps::a_node_has_one_request_for_timestamps_in_flight"],
             ),
             ("stale-condition-believed", &["group::tests::an_answer_from_before_an_adoption_proves_no_rows"]),
             ("two-changes-at-a-time", &["consensus::node::tests::one_change_is_under_way_at_a_time"]),

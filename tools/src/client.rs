@@ -24,12 +24,12 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects; a read that waits longer than `patience` fails.
+    /// Connects; a read that waits longer than `timeout` fails.
     ///
     /// # Errors
     /// When the address cannot be resolved or nobody listens there.
-    pub fn connect(address: impl ToSocketAddrs, patience: Duration) -> io::Result<Self> {
-        Ok(Self::over(dial(address, patience)?))
+    pub fn connect(address: impl ToSocketAddrs, timeout: Duration) -> io::Result<Self> {
+        Ok(Self::over(dial(address, timeout)?))
     }
 
     /// The same over TLS.
@@ -39,9 +39,9 @@ impl Client {
     pub fn connect_secure(
         address: impl ToSocketAddrs,
         dialer: &Dialer,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Self> {
-        let mut stream = StreamOwned::new(dialer.begin()?, dial(address, patience)?);
+        let mut stream = StreamOwned::new(dialer.begin()?, dial(address, timeout)?);
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }
@@ -52,10 +52,10 @@ impl Client {
     ///
     /// # Errors
     /// When nobody listens there.
-    pub fn connect_file(path: &Path, patience: Duration) -> io::Result<Self> {
+    pub fn connect_file(path: &Path, timeout: Duration) -> io::Result<Self> {
         let socket = UnixStream::connect(path)?;
-        socket.set_read_timeout(Some(patience))?;
-        socket.set_write_timeout(Some(patience))?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
         Ok(Self::over(socket))
     }
 
@@ -123,11 +123,11 @@ impl Client {
     }
 }
 
-fn dial(address: impl ToSocketAddrs, patience: Duration) -> io::Result<TcpStream> {
+fn dial(address: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
     let socket = TcpStream::connect(address)?;
     socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(patience))?;
-    socket.set_write_timeout(Some(patience))?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))?;
     Ok(socket)
 }
 

@@ -1,7 +1,7 @@
 //! Giving up damaged records of groups, because a person says so.
 //!
 //! First it is rehearsed: the same code that would give them up runs over the files without changing them
-//! ([`pinion_io::disk::rehearsal`]), and what would be lost is shown. Only with `--yes` it is done. What was given up is also
+//! ([`pinion_io::disk::dry_run`]), and what would be lost is shown. Only with `--yes` it is done. What was given up is also
 //! written to [`FILE`] in the data directory, a line for each group.
 
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use clap::Args;
 use pinion_io::crypto::Keys;
 use pinion_io::disk::direct::DirectDisk;
-use pinion_io::disk::rehearsal::Rehearsal;
+use pinion_io::disk::dry_run::DryRun;
 use pinion_io::disk::{Disk, DiskError, Driver, block_on};
 use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
@@ -95,8 +95,8 @@ pub fn run(options: &Options) -> Result<String, String> {
     Ok(if options.json { as_json(&losses, options).to_string() } else { as_text(&losses, options) })
 }
 
-fn rehearsal(dir: &Path) -> Result<Rehearsal, String> {
-    Rehearsal::new(dir).map_err(|error| error.to_string())
+fn rehearsal(dir: &Path) -> Result<DryRun, String> {
+    DryRun::new(dir).map_err(|error| error.to_string())
 }
 
 /// The code of the server's `--accept-loss`, over a disk that may only pretend.

@@ -1,7 +1,7 @@
 //! `pinionctl locks`: lists the old locks of transactions on all nodes, with their owners.
 
 use clap::Args;
-use pinion_protocol::card::member_id;
+use pinion_protocol::handshake::member_id;
 use pinion_protocol::resp::reply::Value;
 
 use crate::cluster::survey::{Contact, Member};

@@ -12,7 +12,7 @@ use pinion_protocol::resp::reply::Value;
 use crate::client::Client;
 
 /// A server that does not answer for so long is told as such.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// An address that begins so is the path of a socket file.
 const FILE_PREFIX: &str = "unix:";
 
@@ -53,9 +53,9 @@ impl Login {
             format!("{address}: {e}: {ask}")
         };
         let client = match (address.strip_prefix(FILE_PREFIX), self.tls.dialer(address)?) {
-            (Some(path), _) => Client::connect_file(Path::new(path), PATIENCE),
-            (None, Some(dialer)) => Client::connect_secure(address, &dialer, PATIENCE),
-            (None, None) => Client::connect(address, PATIENCE),
+            (Some(path), _) => Client::connect_file(Path::new(path), TIMEOUT),
+            (None, Some(dialer)) => Client::connect_secure(address, &dialer, TIMEOUT),
+            (None, None) => Client::connect(address, TIMEOUT),
         };
         let mut client = client.map_err(unreachable)?;
         self.enter(&mut client).map_err(unreachable)?.map_err(|why| format!("{address}: {why}"))?;

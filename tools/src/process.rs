@@ -72,9 +72,9 @@ impl Running {
     /// Waits until the server answers PING.
     ///
     /// # Errors
-    /// When it exits before that, or does not answer within `patience`: then with the end of what it printed.
-    pub fn wait_until_ready(&mut self, patience: Duration) -> io::Result<()> {
-        let end = Instant::now() + patience;
+    /// When it exits before that, or does not answer within `timeout`: then with the end of what it printed.
+    pub fn wait_until_ready(&mut self, timeout: Duration) -> io::Result<()> {
+        let end = Instant::now() + timeout;
         loop {
             if let Some(status) = self.child.try_wait()? {
                 return Err(io::Error::other(format!(
@@ -88,10 +88,7 @@ impl Running {
                 return Ok(());
             }
             if Instant::now() > end {
-                return Err(io::Error::other(format!(
-                    "no answer within {patience:?}: {}",
-                    self.last_words()
-                )));
+                return Err(io::Error::other(format!("no answer within {timeout:?}: {}", self.last_words())));
             }
             std::thread::sleep(Duration::from_millis(2));
         }
@@ -153,17 +150,17 @@ impl Running {
     /// Asks it to stop with SIGTERM and waits for its end.
     ///
     /// # Errors
-    /// When it does not end within `patience`.
-    pub fn stop(mut self, patience: Duration) -> io::Result<ExitStatus> {
+    /// When it does not end within `timeout`.
+    pub fn stop(mut self, timeout: Duration) -> io::Result<ExitStatus> {
         self.signal(Signal::TERM)?;
-        let end = Instant::now() + patience;
+        let end = Instant::now() + timeout;
         while Instant::now() < end {
             if let Some(status) = self.child.try_wait()? {
                 return Ok(status);
             }
             std::thread::sleep(Duration::from_millis(2));
         }
-        Err(io::Error::other(format!("it did not stop within {patience:?}: {}", self.last_words())))
+        Err(io::Error::other(format!("it did not stop within {timeout:?}: {}", self.last_words())))
     }
 
     fn last_words(&self) -> String {

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use pinion_io::disk::direct::DirectDisk;
-use pinion_io::disk::rehearsal::Rehearsal;
+use pinion_io::disk::dry_run::DryRun;
 use pinion_metrics::logging::line::Rfc3339;
 use pinion_shard::directory::recovery::{self, GroupPlan, Holding, Plan};
 use pinion_state::{ClusterId, Halt};
@@ -53,10 +53,10 @@ pub fn run(options: &Options) -> Result<String, String> {
     let _held = if options.dry_run { Held::new(dir) } else { Held::for_writing(dir) }?;
     crate::offline::raise_file_limit();
     let settings = settings(&options.empty_groups, options.key_file.keys()?);
-    let mut rehearsal = Rehearsal::new(dir).map_err(|error| error.to_string())?;
+    let mut dry_disk = DryRun::new(dir).map_err(|error| error.to_string())?;
     let plan =
-        recovery::plan(&mut rehearsal, &settings).map_err(|error| format!("{}: {error}", dir.display()))?;
-    drop(rehearsal);
+        recovery::plan(&mut dry_disk, &settings).map_err(|error| format!("{}: {error}", dir.display()))?;
+    drop(dry_disk);
     let Some(plan) = plan else {
         return Ok(format!(
             "{} is already a single-node cluster. Nothing was changed: start it",

@@ -332,7 +332,7 @@ fn rows(
 }
 
 fn shown(described: &Described, tenure: &Tenure, json: bool) -> String {
-    let Described { tree, manifest, edits, torn, boundary, next_number, tables, blobs } = described;
+    let Described { tree, manifest, edits, torn, flush_point, next_number, tables, blobs } = described;
     if json {
         let table = |t: &DescribedTable| {
             json!({
@@ -341,8 +341,8 @@ fn shown(described: &Described, tenure: &Tenure, json: bool) -> String {
             })
         };
         let all = json!({
-            "group": tree.0, "manifest": manifest, "edits": edits, "torn": torn, "index": boundary.index.0,
-            "term": boundary.term.0, "state_bytes": boundary.state.len(), "next_number": next_number,
+            "group": tree.0, "manifest": manifest, "edits": edits, "torn": torn, "index": flush_point.index.0,
+            "term": flush_point.term.0, "state_bytes": flush_point.state.len(), "next_number": next_number,
             "range": tenure.json(), "tables": tables.iter().map(table).collect::<Vec<_>>(),
             "blob_files": blobs.iter().map(|b| {
                 json!({"file": b.file, "bytes": b.bytes, "live_bytes": b.live_bytes})
@@ -353,8 +353,8 @@ fn shown(described: &Described, tenure: &Tenure, json: bool) -> String {
     let mut text = format!(
         "group {tree}: {manifest}, {edits} edits{}; rows up to entry {} of term {}; {} tables",
         if *torn { " and one that was cut short" } else { "" },
-        boundary.index,
-        boundary.term,
+        flush_point.index,
+        flush_point.term,
         tables.len()
     );
     text += &tenure.text();

@@ -15,7 +15,7 @@ use super::mix::{Choice, Mix};
 use super::options::{Options, Target};
 use super::schedule::{Pace, Schedule};
 use super::tally::Tally;
-use super::timeline::{Desk, Moment};
+use super::timeline::{Moment, Submitter};
 use super::values::ValueSizes;
 
 /// A server that says nothing for so long has failed.
@@ -92,7 +92,7 @@ pub struct Driver<'a> {
     input: Vec<u8>,
     tally: Tally,
     counted: Counted,
-    desk: Desk<'a>,
+    desk: Submitter<'a>,
     /// Choices without all of their replies, on all connections.
     waiting: usize,
     /// When a reply came last, or nothing was waited for.
@@ -106,7 +106,7 @@ impl<'a> Driver<'a> {
     /// Connects the part of thread `desk.thread`. `cluster` is what is known of one, and where to tell that it is wrong.
     pub fn connect(
         options: &'a Options,
-        desk: Desk<'a>,
+        desk: Submitter<'a>,
         count: &KeyCount,
         cluster: Option<(&'a Topology, Wrong)>,
     ) -> Result<Self, LoadError> {

@@ -17,14 +17,14 @@ pub struct Inquiry {
 }
 
 impl Inquiry {
-    /// Connects and says `greeting`; an answer may take as long as `patience`.
+    /// Connects and says `greeting`; an answer may take as long as `timeout`.
     ///
     /// # Errors
     /// When the server cannot be reached or refuses the greeting.
-    pub fn open(address: SocketAddr, greeting: &[Vec<u8>], patience: Duration) -> Result<Self, LoadError> {
+    pub fn open(address: SocketAddr, greeting: &[Vec<u8>], timeout: Duration) -> Result<Self, LoadError> {
         let failed = |e| LoadError::Connection(format!("connecting to {address}"), e);
-        let mut socket = TcpStream::connect_timeout(&address, patience).map_err(failed)?;
-        socket.set_read_timeout(Some(patience)).map_err(failed)?;
+        let mut socket = TcpStream::connect_timeout(&address, timeout).map_err(failed)?;
+        socket.set_read_timeout(Some(timeout)).map_err(failed)?;
         greet(&mut socket, greeting)?;
         Ok(Self { socket, address })
     }

@@ -80,7 +80,7 @@ impl Exchange {
 }
 
 /// A thread's way to hand in its parts.
-pub struct Desk<'a> {
+pub struct Submitter<'a> {
     /// The number of the thread.
     pub thread: usize,
     /// Shared by all threads.
@@ -89,7 +89,7 @@ pub struct Desk<'a> {
     pub sender: Sender<Part>,
 }
 
-impl Desk<'_> {
+impl Submitter<'_> {
     /// Hands in what was counted, once for each moment, and leaves an empty tally in its place.
     pub fn hand_in(&self, moment: Moment, length: f64, tally: &mut Tally, last: bool) {
         tally.settle();

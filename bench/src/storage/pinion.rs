@@ -14,7 +14,7 @@ use pinion_io::disk::Disk;
 use pinion_io::task::{Class, SLICE_MICROS, Tasks};
 use pinion_io::{Mono, Ticks};
 use pinion_lsm::{
-    Boundary, Cache, Cell, Compression, Engine, Get, KeyRange, OpenError, Options, Timestamp, Tree, TreeId,
+    Cache, Cell, Compression, Engine, FlushPoint, Get, KeyRange, OpenError, Options, Timestamp, Tree, TreeId,
 };
 use pinion_runtime::linux::{Host as Uring, Opening};
 use pinion_wal::LogIndex;
@@ -146,7 +146,7 @@ impl<'a> Pinion<'a> {
         if self.snapshots.is_empty() {
             tree.set_safe_point(self.last);
         }
-        tree.seal(Boundary { index, ..Boundary::default() });
+        tree.seal(FlushPoint { index, ..FlushPoint::default() });
     }
 
     fn read(&mut self, key: &[u8], at: Timestamp) -> Result<Option<usize>, String> {

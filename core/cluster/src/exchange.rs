@@ -11,7 +11,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `depart` | collects one turn's requests for one destination |
+//! | `outbound` | collects one turn's requests for one destination |
 //! | `flight` | tracks requests until their replies arrive |
 //! | `message` | encodes requests and replies |
 //! | `forward` | exchanges requests with other nodes |
@@ -21,21 +21,21 @@
 //! | `retry` | sends requests again after a leader change |
 //! | `responder` | returns replies to other cores and nodes |
 
-pub mod depart;
 pub mod execute;
 pub mod flight;
 mod forward;
 mod local;
 pub mod message;
+pub mod outbound;
 pub mod parking;
 mod responder;
 pub mod retry;
 
-use depart::{After, Departure, Spare, Written};
 use execute::Executor;
 use flight::{Flights, Recipient};
 use forward::Forwarder;
 use message::{Item, Items};
+use outbound::{After, OutboundBuffer, Spare, Written};
 use parking::Parked;
 use pinion_io::planted;
 use pinion_metrics::TurnClock;
@@ -133,7 +133,7 @@ pub struct Exchange {
     core: CoreId,
     cores: u16,
     /// This turn's requests: one entry per core of this node, then one per link.
-    departures: Vec<Departure>,
+    outbound_buffers: Vec<OutboundBuffer>,
     spare: Spare,
     executor: Executor,
     forwarder: Forwarder,
@@ -146,7 +146,7 @@ impl Exchange {
             node,
             core,
             cores,
-            departures: (0..cores).map(|_| Departure::default()).collect(),
+            outbound_buffers: (0..cores).map(|_| OutboundBuffer::default()).collect(),
             spare: Spare::default(),
             executor: Executor::default(),
             forwarder: neighbours.map(Forwarder::new).unwrap_or_default(),
@@ -167,7 +167,7 @@ impl Exchange {
     ) -> Written {
         let destination = self.destination(cluster, route);
         let bytes = argument_bytes(command);
-        self.departures[destination].push_write(
+        self.outbound_buffers[destination].push_write(
             ((route.group, cluster.routes.epoch_of(route.group)), keyspace),
             command,
             bytes,
@@ -188,7 +188,7 @@ impl Exchange {
         flights: &mut Flights<W>,
     ) -> Written {
         let destination = self.destination(cluster, route);
-        self.departures[destination].push_operation(
+        self.outbound_buffers[destination].push_operation(
             ((route.group, cluster.routes.epoch_of(route.group)), keyspace),
             operation,
             recipient,
@@ -230,7 +230,7 @@ impl Exchange {
         flights: &mut Flights<W>,
     ) {
         let (destination, target) = (self.destination(cluster, route), (route.group, epoch));
-        let joined = self.departures[destination].push_read(target, read, after, recipient, flights);
+        let joined = self.outbound_buffers[destination].push_read(target, read, after, recipient, flights);
         if let Some(retries) = flights.retries_mut()
             && recipient.is_retried()
         {
@@ -249,9 +249,9 @@ impl Exchange {
         flights: &mut Flights<W>,
     ) {
         let target = (route.group, cluster.routes.epoch_of(route.group));
-        let departure = &mut self.departures[usize::from(route.core.0)];
-        message::put_freshness(&mut departure.reads, freshness);
-        let joined = departure.push_read(target, read, After::Nothing, recipient, flights);
+        let outbound_buffer = &mut self.outbound_buffers[usize::from(route.core.0)];
+        message::put_freshness(&mut outbound_buffer.reads, freshness);
+        let joined = outbound_buffer.push_read(target, read, After::Nothing, recipient, flights);
         if let Some(retries) = flights.retries_mut() {
             retries.keep_read(joined, target, read, After::Nothing, recipient, None);
         }
@@ -270,10 +270,10 @@ impl Exchange {
             || cluster.routes.of_group(group).core.0.into(),
             |link| usize::from(self.cores) + link,
         );
-        self.departures[destination].push_read((group, 0), read, After::Nothing, recipient, flights);
+        self.outbound_buffers[destination].push_read((group, 0), read, After::Nothing, recipient, flights);
     }
 
-    /// The index in `departures` of the core or node that leads a group.
+    /// The index in `outbound_buffers` of the core or node that leads a group.
     #[inline]
     fn destination(&mut self, cluster: &Cluster, route: Route) -> usize {
         let link = cluster.peering.as_ref().and_then(|peering| self.forwarder.link_for(route.group, peering));
@@ -282,7 +282,7 @@ impl Exchange {
 
     /// Whether operations are queued for the groups of this core.
     pub fn has_local_requests(&self) -> bool {
-        !self.departures[usize::from(self.core.0)].is_empty()
+        !self.outbound_buffers[usize::from(self.core.0)].is_empty()
     }
 
     /// Whether requests of other cores wait for the next turn.
@@ -292,7 +292,7 @@ impl Exchange {
 
     /// Asserts the invariants that hold between turns.
     pub fn check(&self) {
-        assert!(self.departures.iter().all(Departure::is_empty), "a departure was left behind");
+        assert!(self.outbound_buffers.iter().all(OutboundBuffer::is_empty), "a departure was left behind");
         assert!(self.executor.foreign.is_empty());
     }
 }
@@ -313,14 +313,14 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     pub fn send(&mut self, parsed: u64, outbox: &mut Outbox) {
         self.resend_reads();
         self.acknowledge_replies();
-        for flight in self.state.departures.iter().flat_map(Departure::flights) {
-            self.collector.flights().get_mut(flight).trail.mark(Stage::Parse, parsed);
+        for flight in self.state.outbound_buffers.iter().flat_map(OutboundBuffer::flights) {
+            self.collector.flights().get_mut(flight).timing.mark(Stage::Parse, parsed);
         }
         self.keep_batches();
         self.resend_batches();
-        for index in 0..self.state.departures.len() {
-            let Exchange { node, core, cores, departures, spare, .. } = self.state;
-            if index == usize::from(core.0) || departures[index].is_empty() {
+        for index in 0..self.state.outbound_buffers.len() {
+            let Exchange { node, core, cores, outbound_buffers, spare, .. } = self.state;
+            if index == usize::from(core.0) || outbound_buffers[index].is_empty() {
                 continue;
             }
             if let Some(link) = index.checked_sub((*cores).into()) {
@@ -328,7 +328,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 continue;
             }
             let mut message = outbox.buffer();
-            departures[index].into_message(&mut message, *node, *core, spare);
+            outbound_buffers[index].into_message(&mut message, *node, *core, spare);
             self.collector.counters().requests_forwarded += 1;
             if planted::is("message-delivered-twice") {
                 outbox.message(CoreId(index as u16), message.clone());
@@ -342,7 +342,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         for item in items {
             match item {
                 Item::Reply { flight, index, reply } => self.collector.deliver(flight, index, reply),
-                Item::Trail { flight, trail } => self.collector.flights().get_mut(flight).trail.merge(&trail),
+                Item::Timing { flight, timing } => {
+                    self.collector.flights().get_mut(flight).timing.merge(&timing)
+                }
                 Item::Read { .. } | Item::Batch { .. } | Item::Parking { .. } => {
                     unreachable!("replies hold no request")
                 }

@@ -140,7 +140,7 @@ impl Cluster {
             return Some("CLUSTERDOWN The cluster is down".to_owned());
         }
         let peering = self.peering.as_ref()?;
-        let leader = peering.links.card_at(peering.led().get(place)?.away?)?;
+        let leader = peering.links.handshake_at(peering.led().get(place)?.away?)?;
         let over_tls = self.topology_over_tls.as_ref().is_some_and(|(tls_port, _)| Some(*tls_port) == port);
         let address = leader.client_address(over_tls)?;
         let prefers_ip = self.advertising.as_ref()?.announce.prefers_ip;
@@ -225,11 +225,11 @@ impl Cluster {
         } else {
             announce.port.unwrap_or(self.port)
         };
-        let cards: std::collections::BTreeMap<u64, _> =
-            peering.cards().map(|card| (card.node, card)).collect_tree();
+        let handshakes: std::collections::BTreeMap<u64, _> =
+            peering.handshakes().map(|handshake| (handshake.node, handshake)).collect_tree();
         let contact = |node: NodeId| {
-            let card = *cards.get(&node.0)?;
-            Some((card.client_address(over_tls)?, card.client_host_name.as_ref()))
+            let handshake = *handshakes.get(&node.0)?;
+            Some((handshake.client_address(over_tls)?, handshake.client_host_name.as_ref()))
         };
         let places = || 0..peering.led().len();
         let is_reader = |node: NodeId| peering.links.readers().contains(&node.0);

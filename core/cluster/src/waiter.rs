@@ -6,14 +6,14 @@ use pinion_state::catalog::FIRST_EPOCH;
 use pinion_state::{Command, CoreId, REDIS_KEYSPACE, Read, Role};
 use pinion_wal::GroupId;
 
-use crate::exchange::depart::{After, Departure, Spare, Written};
 use crate::exchange::flight::{Flights, Recipient};
+use crate::exchange::outbound::{After, OutboundBuffer, Spare, Written};
 
 /// The sequence number of a command on its connection. It starts at 0, and wraps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place(pub u32);
+pub struct SequenceNumber(pub u32);
 
-impl Place {
+impl SequenceNumber {
     /// Whether this place was taken before `other`.
     #[doc(hidden)]
     pub const fn is_before(self, other: Self) -> bool {
@@ -29,7 +29,7 @@ pub enum Waiter {
         /// The connection.
         conn: ConnId,
         /// The place in its order of replies.
-        place: Place,
+        place: SequenceNumber,
         /// The command, which decides how a reply looks.
         command: CommandId,
     },
@@ -50,7 +50,7 @@ pub enum Waiter {
         /// The connection.
         conn: ConnId,
         /// The place in its order of replies.
-        place: Place,
+        place: SequenceNumber,
         /// The command.
         command: CommandId,
         /// The role of the request's identity, if it has one.
@@ -92,8 +92,8 @@ impl Recipient for Waiter {
     }
 }
 
-impl Departure {
-    /// [`Departure::push_write`] in the Redis keyspace and the first epoch.
+impl OutboundBuffer {
+    /// [`OutboundBuffer::push_write`] in the Redis keyspace and the first epoch.
     pub fn write(
         &mut self,
         group: GroupId,
@@ -107,7 +107,7 @@ impl Departure {
         self.push_write(target, command, argument_bytes, waiter, flights, spare)
     }
 
-    /// [`Departure::push_read`] in the first epoch.
+    /// [`OutboundBuffer::push_read`] in the first epoch.
     pub fn read(
         &mut self,
         group: GroupId,

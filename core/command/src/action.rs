@@ -1,6 +1,6 @@
 //! What a request asks for.
 
-use pinion_mesh::chore::Chore;
+use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::bus::Space;
 use pinion_protocol::resp::Request;
 use pinion_state::operation::keyspace::{Query, Write};
@@ -67,7 +67,7 @@ pub enum Action<'a> {
     /// Answered by whoever knows more than the connection.
     Report(Report),
     /// Carried out beside the cores, and answered when it is done.
-    Chore(Chore),
+    BlockingJob(BlockingJob),
     /// A read or a write with an opcode of its own.
     Operation(OperationBuf),
     /// Changes or ends the connection's transaction.

@@ -16,7 +16,7 @@ use pinion_state::operation::keyspace::{Query, RestoreString, Write};
 use pinion_state::operation::{Encode, OperationBuf, Sequence};
 use pinion_state::part::{Part, array_items, parts};
 use pinion_state::{ALL_DATABASES, Command, Key, Keyspace, Read, Reply, ReplyError, Slot};
-pub use script::Step;
+pub use script::BlockCommand;
 
 use pinion_protocol::resp::limits::REQUEST_BYTES_MAX;
 use pinion_protocol::resp::{Encoder, OwnedRequest, Request};
@@ -380,7 +380,7 @@ pub struct ReplyPlan {
 /// Builds the operation and the reply plan of an EXEC.
 #[derive(Default)]
 pub struct Block {
-    steps: Vec<Step>,
+    steps: Vec<BlockCommand>,
     plan: ReplyPlan,
     bytes: usize,
 }
@@ -394,7 +394,7 @@ pub enum Execution {
     /// Send the operation to the group.
     Remote(OperationBuf, ReplyPlan),
     /// Run steps that include a script, if this EXEC without steps finds the watched keys unchanged.
-    Scripts(Option<OperationBuf>, Vec<Step>, ReplyPlan),
+    Scripts(Option<OperationBuf>, Vec<BlockCommand>, ReplyPlan),
 }
 
 /// The operation of a command on the keys of a database, with its keyspace and the source of its reply.
@@ -485,7 +485,7 @@ impl Block {
     ) -> Result<(), CommandError<'static>> {
         let (keyspace, step, source) = step_of(database, command, action)?;
         self.count(step.as_operation().bytes().len())?;
-        self.steps.push(Step::Operation(keyspace, step));
+        self.steps.push(BlockCommand::Operation(keyspace, step));
         self.plan.sources.push(source);
         Ok(())
     }
@@ -507,7 +507,7 @@ impl Block {
         let exec = Exec {
             watches: Sequence::pack(watched, &mut watches),
             steps: Sequence::pack(
-                self.steps.iter().filter(|_| !has_scripts).filter_map(Step::operation),
+                self.steps.iter().filter(|_| !has_scripts).filter_map(BlockCommand::operation),
                 &mut steps,
             ),
         };

@@ -50,7 +50,7 @@ use pinion_command::ReadMode;
 use pinion_io::collect::CollectTree as _;
 use pinion_io::planted;
 use pinion_metrics::logging;
-use pinion_protocol::card::Change;
+use pinion_protocol::handshake::Change;
 use pinion_protocol::text::excerpt;
 use pinion_protocol::tls::{Files, NodeFiles};
 use pinion_state::members::Level;

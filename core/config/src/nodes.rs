@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use pinion_io::planted;
-use pinion_protocol::card::{Change, member_id, show_sets};
 use pinion_protocol::endpoint::{Endpoint, HostName};
+use pinion_protocol::handshake::{Change, member_id, show_sets};
 use pinion_protocol::tls::NodeFiles;
 use pinion_state::limits::{MEMBERS_MAX, NODES_MAX, REPLICATION_FACTOR, VOTER_SETS_MAX};
 use pinion_state::placement::VoterSet;

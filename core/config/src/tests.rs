@@ -252,19 +252,19 @@ fn bugs_of_settings_and_secrets_are_caught() {
 
     assert_caught(
         "open-without-password",
-        &["config::tests::listening_beyond_loopback_needs_a_password_or_the_word"],
+        &["tests::listening_beyond_loopback_needs_a_password_or_the_word"],
     );
     assert_caught(
         "client-certificate-not-asked",
-        &["host::linux::tests::tls::only_certificates_that_are_asked_for_open_the_door"],
+        &["linux::tests::tls::only_certificates_that_are_asked_for_open_the_listen_socket"],
     );
-    assert_caught("password-shown", &["config::tests::a_password_is_read_and_never_shown"]);
-    assert_caught("secrets-in-sketches", &["observe::slow::sketch::tests::secrets_are_not_in_a_sketch"]);
+    assert_caught("password-shown", &["tests::a_password_is_read_and_never_shown"]);
+    assert_caught("secrets-in-sketches", &["slow::sketch::tests::secrets_are_not_in_a_sketch"]);
     assert_caught(
         "error-without-remedy",
         &[
-            "host::linux::error::tests::every_refusal_names_its_remedy",
-            "config::tests::errors_say_which_setting_from_where_and_what_was_expected",
+            "linux::error::tests::every_refusal_names_its_remedy",
+            "tests::errors_say_which_setting_from_where_and_what_was_expected",
         ],
     );
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::http::BODIES_BYTES_MAX;
 use crate::pool::Pool;
-use crate::store::{Error, Host, LEVEL_2, Range, Record, Signals, Step, Store, stamped};
+use crate::store::{Error, Host, LEVEL_2, Range, Record, RequestStep, Signals, Store, stamped};
 
 type Records = BTreeMap<(Vec<u8>, Vec<u8>), Vec<u8>>;
 
@@ -78,7 +78,7 @@ impl Memory {
         if millis > 0 { self.sleep(millis).await } else { tokio::task::yield_now().await }
     }
 
-    fn apply(&self, steps: &[Step]) -> Result<Vec<Vec<Record>>, Error> {
+    fn apply(&self, steps: &[RequestStep]) -> Result<Vec<Vec<Record>>, Error> {
         let (records, mut found, mut undo) = (&mut *self.records.borrow_mut(), Vec::new(), Vec::new());
         let set = |records: &mut Records, place, value| match value {
             Some(value) => records.insert(place, value),
@@ -88,15 +88,15 @@ impl Memory {
         self.timestamp.update(|last| (last + 1).max(cluster_ms << 16));
         for step in steps {
             match step {
-                Step::Read(range) => found.push(read(records, range)),
-                Step::Expect(range, expected) if read(records, range) == *expected => {}
-                Step::ExpectTime(unix_ms) if *unix_ms <= cluster_ms => {}
-                Step::Timestamp => found.push(vec![(stamped(b"", self.timestamp.get()), Vec::new())]),
-                Step::Append { key, name, value } => {
+                RequestStep::Read(range) => found.push(read(records, range)),
+                RequestStep::Expect(range, expected) if read(records, range) == *expected => {}
+                RequestStep::ExpectTime(unix_ms) if *unix_ms <= cluster_ms => {}
+                RequestStep::Timestamp => found.push(vec![(stamped(b"", self.timestamp.get()), Vec::new())]),
+                RequestStep::Append { key, name, value } => {
                     let place = (key.clone(), stamped(name, self.timestamp.get()));
                     undo.push((place.clone(), set(records, place, Some(value.clone()))));
                 }
-                Step::Move(range, to) if !range.is_cut(&read(records, range)) => {
+                RequestStep::Move(range, to) if !range.is_cut(&read(records, range)) => {
                     for (name, value) in read(records, range) {
                         for (key, value) in [(&range.key, None), (to, Some(value))] {
                             let place = (key.clone(), name.clone());
@@ -104,11 +104,11 @@ impl Memory {
                         }
                     }
                 }
-                Step::Expect(..) | Step::ExpectTime(_) | Step::Move(..) => {
+                RequestStep::Expect(..) | RequestStep::ExpectTime(_) | RequestStep::Move(..) => {
                     undo.into_iter().rev().for_each(|(place, value)| drop(set(records, place, value)));
                     return Err(Error::Conflict);
                 }
-                Step::Write { key, name, value } => {
+                RequestStep::Write { key, name, value } => {
                     let place = (key.clone(), name.clone());
                     undo.push((place.clone(), set(records, place, value.clone())));
                 }
@@ -136,7 +136,10 @@ fn read(records: &Records, range: &Range) -> Vec<Record> {
 }
 
 impl Host for Memory {
-    fn execute<'a>(&'a self, steps: &'a [Step]) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
+    fn execute<'a>(
+        &'a self,
+        steps: &'a [RequestStep],
+    ) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
         Box::pin(async move {
             self.requests.update(|requests| requests + 1);
             self.delay().await;
@@ -144,7 +147,7 @@ impl Host for Memory {
                 let mut rng = self.rng.borrow_mut();
                 (rng.u8(..100) < self.failure_percent.get(), rng.bool())
             };
-            let writes = steps.iter().any(Step::writes);
+            let writes = steps.iter().any(RequestStep::writes);
             let result = match (fails, writes && is_applied) {
                 (false, _) => self.apply(steps),
                 (true, true) => self.apply(steps).and(Err(Error::Unknown("an injected fault".to_owned()))),

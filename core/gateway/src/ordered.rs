@@ -26,13 +26,13 @@ use std::rc::Rc;
 use futures_util::future::LocalBoxFuture;
 
 use crate::pool::Pool;
-use crate::store::{Error, Host, Record, Signals, Step, Store, Turns};
+use crate::store::{Error, Host, Record, RequestStep, Signals, Store, Turns};
 pub use routes::Route;
 
-/// The key that stands for the keyspace. It takes all steps but [`Step::Move`]. A request that writes may read
+/// The key that stands for the keyspace. It takes all steps but [`RequestStep::Move`]. A request that writes may read
 /// only single records of it, but may expect any range. Names are one byte shorter than under other keys.
 ///
-/// Only the stamped records of a [`Step::Append`] may begin with its name, because that name chooses their route.
+/// Only the stamped records of a [`RequestStep::Append`] may begin with its name, because that name chooses their route.
 pub const KEY: &[u8] = b"";
 
 /// One node's handle of an ordered keyspace.
@@ -67,7 +67,10 @@ impl Ordered {
 }
 
 impl Host for Ordered {
-    fn execute<'a>(&'a self, steps: &'a [Step]) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
+    fn execute<'a>(
+        &'a self,
+        steps: &'a [RequestStep],
+    ) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
         Box::pin(self.route_and_execute(steps))
     }
 

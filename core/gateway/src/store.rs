@@ -95,7 +95,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 
 /// A part of a request. Each step sees the writes of those before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum RequestStep {
     /// Returns the records of a range.
     Read(Range),
     /// Fails the request with [`Error::Conflict`], unless a read of the range returns exactly these records.
@@ -151,7 +151,7 @@ pub const fn millis_of(timestamp: u64) -> u64 {
     timestamp >> 16
 }
 
-impl Step {
+impl RequestStep {
     /// Writes a record.
     #[must_use]
     pub fn put(key: &[u8], name: &[u8], value: Vec<u8>) -> Self {
@@ -222,8 +222,9 @@ impl From<Exhausted> for Error {
 
 /// What a gateway needs from outside.
 pub trait Host {
-    /// Executes steps atomically, and returns the records of each [`Step::Read`] and [`Step::Timestamp`].
-    fn execute<'a>(&'a self, steps: &'a [Step]) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>>;
+    /// Executes steps atomically, and returns the records of each [`RequestStep::Read`] and [`RequestStep::Timestamp`].
+    fn execute<'a>(&'a self, steps: &'a [RequestStep])
+    -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>>;
 
     /// Unix time in milliseconds, by this node's clock. It can go back, and differ from that of other nodes.
     fn now_ms(&self) -> u64;
@@ -293,8 +294,8 @@ impl Store {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn request(&self, steps: &[Step]) -> Result<Vec<Vec<Record>>, Error> {
-        match steps.iter().map(Step::bytes).sum::<Option<usize>>() {
+    pub async fn request(&self, steps: &[RequestStep]) -> Result<Vec<Vec<Record>>, Error> {
+        match steps.iter().map(RequestStep::bytes).sum::<Option<usize>>() {
             Some(0) => Ok(Vec::new()),
             Some(..=REQUEST_BYTES_MAX) if steps.len() <= STEPS_MAX => self.0.execute(steps).await,
             _ => Err(Error::TooLarge),
@@ -306,7 +307,7 @@ impl Store {
     /// # Errors
     /// See [`Error`].
     pub async fn read(&self, range: Range) -> Result<Vec<Record>, Error> {
-        Ok(self.request(&[Step::Read(range)]).await?.pop().unwrap_or_default())
+        Ok(self.request(&[RequestStep::Read(range)]).await?.pop().unwrap_or_default())
     }
 
     /// Reads one record.
@@ -317,12 +318,12 @@ impl Store {
         Ok(self.read(Range::one(key, name)).await?.pop().map(|(_, value)| value))
     }
 
-    /// A new [timestamp](Step::Timestamp). It is higher than that of every request that has ended.
+    /// A new [timestamp](RequestStep::Timestamp). It is higher than that of every request that has ended.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn timestamp(&self) -> Result<u64, Error> {
-        let found = self.request(&[Step::Timestamp]).await?.concat();
+        let found = self.request(&[RequestStep::Timestamp]).await?.concat();
         found.first().map(|(name, _)| timestamp_of(name)).ok_or_else(crate::codec::unreadable)
     }
 

@@ -7,9 +7,9 @@
 //! A full ring holds nobody up: what does not fit waits at the sender, in order, and is pushed at its next flush. Who
 //! has something waiting does not sleep. What may wait is bounded by the budgets of the requests behind it.
 //!
-//! Threads also communicate through [`publish`] (read-only snapshots) and [`chore`] (blocking jobs).
+//! Threads also communicate through [`publish`] (read-only snapshots) and [`blocking_job`] (blocking jobs).
 
-pub mod chore;
+pub mod blocking_job;
 mod parking;
 pub mod publish;
 mod ring;

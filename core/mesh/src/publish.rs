@@ -17,10 +17,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A value that all cores see. Clones are the same value.
 #[derive(Debug)]
-pub struct Published<T>(Arc<Place<T>>);
+pub struct Published<T>(Arc<SharedValue<T>>);
 
 #[derive(Debug)]
-struct Place<T> {
+struct SharedValue<T> {
     /// Held by who makes a new value, which may take long.
     updating: Mutex<()>,
     /// Raised under the lock of the value, after it was replaced.
@@ -43,7 +43,7 @@ impl<T: Default> Default for Published<T> {
 impl<T> Published<T> {
     /// Publishes the first value.
     pub fn new(value: T) -> Self {
-        Self(Arc::new(Place {
+        Self(Arc::new(SharedValue {
             updating: Mutex::default(),
             version: AtomicU64::new(0),
             value: Mutex::new(Arc::new(value)),

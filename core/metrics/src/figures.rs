@@ -4,8 +4,8 @@ use hdrhistogram::Histogram;
 use pinion_shard::{RangeLoad, ReplicaStatus};
 
 use crate::counters::Counters;
+use crate::histogram::DurationHistogram;
 use crate::series::{SOCKET_WAITS, TRANSACTION_STAGES};
-use crate::spread::Spread;
 use crate::stages::STAGE_COUNT;
 use crate::stalls::CLASS_COUNT;
 use crate::storage::Storage;
@@ -36,8 +36,8 @@ impl Distribution {
 
     /// The same for a compact histogram, which is exact to a sixteenth.
     #[doc(hidden)]
-    pub fn of_spread(spread: &Spread, ticks_per_micro: u64) -> Self {
-        Self::of_buckets(spread.buckets(), spread.sum(), ticks_per_micro)
+    pub fn of_histogram(histogram: &DurationHistogram, ticks_per_micro: u64) -> Self {
+        Self::of_buckets(histogram.buckets(), histogram.sum(), ticks_per_micro)
     }
 
     /// `buckets` has rising values in ticks, each with its count.

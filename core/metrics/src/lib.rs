@@ -5,9 +5,9 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `counters`, `tally` | counters, and statistics per command |
+//! | `counters`, `command_stats` | counters, and statistics per command |
 //! | `stages` | the stages of a request and their timestamps |
-//! | `spread`, `series` | histograms, and their encoding between cores |
+//! | `histogram`, `series` | histograms, and their encoding between cores |
 //! | `slow`, `spikes`, `stalls` | the slow log, LATENCY events and event-loop stalls |
 //! | `storage`, `vitals` | figures of the storage engine and of the process |
 //! | `logging` | the server log |
@@ -15,18 +15,18 @@
 
 pub mod board;
 mod clock;
+pub mod command_stats;
 pub mod counters;
 pub mod figures;
+pub mod histogram;
 pub mod logging;
 mod observer;
 pub mod series;
 pub mod slow;
 pub mod spikes;
-pub mod spread;
 pub mod stages;
 pub mod stalls;
 pub mod storage;
-pub mod tally;
 pub mod vitals;
 
 pub use clock::{TurnClock, nanos};

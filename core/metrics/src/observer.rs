@@ -8,24 +8,24 @@ use std::rc::Rc;
 use pinion_io::disk::{SYNC_KINDS, SyncKind, SyncTimes};
 
 use super::clock::{TurnClock, nanos};
+use super::command_stats::CommandStats;
+use super::histogram::DurationHistogram;
 use super::series::{FOLLOWER_PARTS, Name, SOCKET_WAITS, Series, TOTAL, TRANSACTION_STAGES};
 use super::slow::Slow;
 use super::spikes::{Event, Spikes};
-use super::spread::Spread;
 use super::stages::Stages;
 use super::stalls::{Away, CLASSES, PHASE_COUNT, Stall, Stalls};
-use super::tally::Tally;
 use crate::counters::{Counters, Pace};
 
 /// How long durable operations of this core took, in ticks.
 #[derive(Default)]
 struct Syncs {
     times: Option<Rc<SyncTimes>>,
-    by_kind: [Spread; SYNC_KINDS.len()],
+    by_kind: [DurationHistogram; SYNC_KINDS.len()],
 }
 
 impl Syncs {
-    const fn of(&self, kind: SyncKind) -> &Spread {
+    const fn of(&self, kind: SyncKind) -> &DurationHistogram {
         &self.by_kind[kind as usize]
     }
 
@@ -49,13 +49,13 @@ pub struct Observer {
     pub counted_before: Counters,
     syncs: Syncs,
     /// How long output waited for clients to read it, in ticks.
-    unsent: Spread,
+    unsent: DurationHistogram,
     /// Network time and disk time of followers, in ticks.
-    followers: [Spread; 2],
+    followers: [DurationHistogram; 2],
     /// The steps of transactions across groups, in ticks.
-    pub transactions: [Spread; TRANSACTION_STAGES.len()],
+    pub transactions: [DurationHistogram; TRANSACTION_STAGES.len()],
     /// The waits before the first stage and after the last one, in ticks.
-    pub socket_waits: [Spread; SOCKET_WAITS.len()],
+    pub socket_waits: [DurationHistogram; SOCKET_WAITS.len()],
     /// Rates of commands, received bytes and sent bytes.
     pace: Pace<3>,
 }
@@ -74,7 +74,7 @@ impl Observer {
             spikes,
             counted_before: Counters::default(),
             syncs: Syncs::default(),
-            unsent: Spread::default(),
+            unsent: DurationHistogram::default(),
             followers: Default::default(),
             transactions: Default::default(),
             socket_waits: Default::default(),
@@ -142,17 +142,17 @@ impl Observer {
     /// Records the network time and the disk time of a follower, in nanoseconds.
     pub fn note_replication(&mut self, took: [u64; 2], clock: &TurnClock) {
         if clock.tracking {
-            for (spread, nanos) in self.followers.iter_mut().zip(took) {
-                spread.record(nanos.saturating_mul(clock.ticks.per_micro()) / 1_000);
+            for (histogram, nanos) in self.followers.iter_mut().zip(took) {
+                histogram.record(nanos.saturating_mul(clock.ticks.per_micro()) / 1_000);
             }
         }
     }
 
     /// Records durations of the [`TRANSACTION_STAGES`], in nanoseconds.
     pub fn note_transactions(&mut self, took: [Vec<u64>; TRANSACTION_STAGES.len()], clock: &TurnClock) {
-        for (spread, took) in self.transactions.iter_mut().zip(took).filter(|_| clock.tracking) {
+        for (histogram, took) in self.transactions.iter_mut().zip(took).filter(|_| clock.tracking) {
             took.iter()
-                .for_each(|nanos| spread.record(nanos.saturating_mul(clock.ticks.per_micro()) / 1_000));
+                .for_each(|nanos| histogram.record(nanos.saturating_mul(clock.ticks.per_micro()) / 1_000));
         }
     }
 
@@ -167,7 +167,7 @@ impl Observer {
     }
 
     /// Clears the histograms, for PINION STAGES RESET.
-    pub fn reset_durations(&mut self, tally: &mut Tally) {
+    pub fn reset_durations(&mut self, command_stats: &mut CommandStats) {
         self.stages.reset();
         self.stalls.reset();
         self.syncs.by_kind = Default::default();
@@ -175,7 +175,7 @@ impl Observer {
         self.followers = Default::default();
         self.transactions = Default::default();
         self.socket_waits = Default::default();
-        tally.reset_spreads();
+        command_stats.reset_histograms();
     }
 
     /// The age of the oldest disk sync in flight, in ticks.
@@ -184,27 +184,30 @@ impl Observer {
     }
 
     /// The histogram of every stage, and every other histogram that is not empty.
-    pub fn series(&self, tally: &Tally) -> Vec<Series> {
+    pub fn series(&self, command_stats: &CommandStats) -> Vec<Series> {
         let mut series: Vec<Series> = (0..=TOTAL).map(|stage| self.stages.series(stage)).collect();
-        let mut put = |name, spread: &Spread| {
-            if spread.count() > 0 {
-                series.push(Series::of(name, spread));
+        let mut put = |name, histogram: &DurationHistogram| {
+            if histogram.count() > 0 {
+                series.push(Series::of(name, histogram));
             }
         };
-        for (label, row) in tally.rows() {
-            row.spreads().iter().enumerate().for_each(|(at, spread)| put(Name::Command(label, at), spread));
+        for (label, row) in command_stats.rows() {
+            row.histograms()
+                .iter()
+                .enumerate()
+                .for_each(|(at, histogram)| put(Name::Command(label, at), histogram));
         }
         CLASSES.iter().for_each(|&class| put(Name::Stall(class), self.stalls.of(class)));
         SYNC_KINDS.iter().for_each(|&kind| put(Name::Sync(kind), self.syncs.of(kind)));
         FOLLOWER_PARTS
             .iter()
             .zip(&self.followers)
-            .for_each(|(part, spread)| put(Name::Follower(part), spread));
-        for (stage, spread) in TRANSACTION_STAGES.iter().zip(&self.transactions) {
-            put(Name::Transaction(stage), spread);
+            .for_each(|(part, histogram)| put(Name::Follower(part), histogram));
+        for (stage, histogram) in TRANSACTION_STAGES.iter().zip(&self.transactions) {
+            put(Name::Transaction(stage), histogram);
         }
-        for (wait, spread) in SOCKET_WAITS.iter().zip(&self.socket_waits) {
-            put(Name::Socket(wait), spread);
+        for (wait, histogram) in SOCKET_WAITS.iter().zip(&self.socket_waits) {
+            put(Name::Socket(wait), histogram);
         }
         put(Name::Unsent, &self.unsent);
         series

@@ -19,7 +19,7 @@ use std::fmt;
 use pinion_command::Label;
 use pinion_io::disk::SyncKind;
 
-use crate::spread::Spread;
+use crate::histogram::DurationHistogram;
 use crate::stages::{STAGE_COUNT, STAGES};
 use crate::stalls::Stall;
 
@@ -93,9 +93,9 @@ pub struct Series {
 impl Series {
     /// That of a spread.
     #[must_use]
-    pub fn of(name: Name, spread: &Spread) -> Self {
-        let (count, sum, max) = (spread.count(), spread.sum(), spread.max());
-        Self { name: name.to_string(), count, sum, max, buckets: spread.buckets().collect() }
+    pub fn of(name: Name, histogram: &DurationHistogram) -> Self {
+        let (count, sum, max) = (histogram.count(), histogram.sum(), histogram.max());
+        Self { name: name.to_string(), count, sum, max, buckets: histogram.buckets().collect() }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -240,8 +240,8 @@ mod tests {
 
     #[test]
     fn a_sample_reaches_a_sibling_as_it_was() {
-        let mut spread = Spread::default();
-        [5, 5, 900, 1 << 30].into_iter().for_each(|value| spread.record(value));
+        let mut histogram = DurationHistogram::default();
+        [5, 5, 900, 1 << 30].into_iter().for_each(|value| histogram.record(value));
         let untaken = (0..2).map(|id| Untaken {
             id,
             bytes: 100 + id,
@@ -256,7 +256,10 @@ mod tests {
             input_bytes: 4,
             output_bytes: 5,
             syncing: 6,
-            series: vec![Series::of(Name::Unsent, &spread), Series::of(Name::Stage(1), &Spread::default())],
+            series: vec![
+                Series::of(Name::Unsent, &histogram),
+                Series::of(Name::Stage(1), &DurationHistogram::default()),
+            ],
             untaken: untaken.collect(),
         };
         let mut bytes = Vec::new();

@@ -14,7 +14,7 @@
 //!
 //! The waits in the socket before and after these stages are [measured separately](crate::series::SOCKET_WAITS).
 //!
-//! The path begins when its last byte was taken from the kernel. A [`Trail`] holds one reading of the time-stamp
+//! The path begins when its last byte was taken from the kernel. A [`StageTiming`] holds one reading of the time-stamp
 //! counter per stage, shared by all requests that passed it together; a stage that a request did not pass (a read is not
 //! proposed) takes no time. Readings of two cores may differ by some ticks: each is clamped between its predecessor
 //! and the end, so that the stages of a request sum to its whole **exactly**.
@@ -77,11 +77,11 @@ pub const MARK_COUNT: usize = STAGE_COUNT - 1;
 
 /// When requests that travel together ended each stage before the last, in ticks; 0 where they did not pass one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Trail {
+pub struct StageTiming {
     marks: [u64; MARK_COUNT],
 }
 
-impl Trail {
+impl StageTiming {
     /// A trail with these marks.
     #[must_use]
     pub const fn from_marks(marks: [u64; MARK_COUNT]) -> Self {
@@ -117,7 +117,7 @@ impl Trail {
         self.map(|mark| now.saturating_sub(mark).saturating_mul(1_000) / ticks_per_micro.max(1))
     }
 
-    /// The marks that have these [ages](Trail::to_ages) at `now`.
+    /// The marks that have these [ages](StageTiming::to_ages) at `now`.
     #[must_use]
     pub fn to_marks(&self, now: u64, ticks_per_micro: u64) -> Self {
         self.map(|age| now.saturating_sub(age.saturating_mul(ticks_per_micro) / 1_000))
@@ -204,8 +204,8 @@ impl Stages {
     }
 
     /// Records `count` requests that share a trail, a start and an end. Answers how long each stage of them took.
-    pub fn record(&mut self, trail: &Trail, start: u64, end: u64, count: u64) -> [u64; STAGE_COUNT] {
-        let (durations, displaced) = trail.measure(start, end);
+    pub fn record(&mut self, timing: &StageTiming, start: u64, end: u64, count: u64) -> [u64; STAGE_COUNT] {
+        let (durations, displaced) = timing.measure(start, end);
         self.displaced_ticks = self.displaced_ticks.saturating_add(displaced.saturating_mul(count));
         for (stage, &ticks) in durations.iter().enumerate() {
             self.sums_ticks[stage] += ticks * count;
@@ -332,28 +332,28 @@ mod tests {
         for _ in 0..10_000 {
             let marks = std::array::from_fn(|_| if rng.bool() { 0 } else { rng.u64(..1_000) });
             let (start, end) = (rng.u64(..1_000), rng.u64(..1_000));
-            let durations = Trail::from_marks(marks).durations(start, end);
+            let durations = StageTiming::from_marks(marks).durations(start, end);
             assert_eq!(durations.iter().sum::<u64>(), end.saturating_sub(start), "{marks:?} {start} {end}");
         }
     }
 
     #[test]
     fn a_stage_takes_the_time_since_the_one_before() {
-        let mut trail = Trail::default();
-        trail.mark(Stage::Parse, 110);
-        trail.mark(Stage::Admit, 150);
-        trail.mark(Stage::Apply, 151);
-        assert_eq!(trail.measure(100, 160), ([10, 0, 40, 0, 0, 0, 0, 1, 9], 0));
-        assert_eq!(trail.measure(120, 150), ([0, 0, 30, 0, 0, 0, 0, 0, 0], 11));
+        let mut timing = StageTiming::default();
+        timing.mark(Stage::Parse, 110);
+        timing.mark(Stage::Admit, 150);
+        timing.mark(Stage::Apply, 151);
+        assert_eq!(timing.measure(100, 160), ([10, 0, 40, 0, 0, 0, 0, 1, 9], 0));
+        assert_eq!(timing.measure(120, 150), ([0, 0, 30, 0, 0, 0, 0, 0, 0], 11));
     }
 
     #[test]
     fn recorded_sums_are_exact_and_figures_are_in_nanoseconds() {
         let mut stages = Stages::new();
-        let mut trail = Trail::default();
-        trail.mark(Stage::Parse, 2_000);
-        stages.record(&trail, 1_000, 5_000, 3);
-        stages.record(&trail, 1_500, 2_500, 1);
+        let mut timing = StageTiming::default();
+        timing.mark(Stage::Parse, 2_000);
+        stages.record(&timing, 1_000, 5_000, 3);
+        stages.record(&timing, 1_500, 2_500, 1);
         stages.check();
         let parse = stages.figures(Stage::Parse, 1_000);
         assert_eq!((parse.count, parse.sum_nanos), (4, 3_500));

@@ -12,7 +12,7 @@
 //!
 //! When the kernel takes the CPU in the midst of a turn, the phase that it interrupted is named: a counter cannot tell.
 
-use crate::spread::Spread;
+use crate::histogram::DurationHistogram;
 
 /// What takes longer is counted as a stall, in microseconds.
 pub const STALL_MICROS: u64 = 1_000;
@@ -77,7 +77,7 @@ impl Stall {
 
 /// The stalls of one core, in ticks.
 #[derive(Clone, Debug, Default)]
-pub struct Stalls([Spread; CLASS_COUNT]);
+pub struct Stalls([DurationHistogram; CLASS_COUNT]);
 
 impl Stalls {
     /// Counts what took `ticks`, if that was a stall; answers whether.
@@ -93,7 +93,7 @@ impl Stalls {
 
     /// Those of a class.
     #[must_use]
-    pub const fn of(&self, class: Stall) -> &Spread {
+    pub const fn of(&self, class: Stall) -> &DurationHistogram {
         &self.0[class as usize]
     }
 

@@ -11,7 +11,7 @@ use pinion_cluster::routing::peers::leaders::Leaders;
 use pinion_metrics::logging::NODE;
 use pinion_protocol::endpoint::Endpoint;
 use pinion_runtime::text_file::{self, SETTINGS_BYTES_MAX};
-use pinion_shard::register::Register;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_state::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -31,7 +31,7 @@ pub(super) struct AddressBook {
     path: PathBuf,
     stored: Contents,
     leaders: Arc<Leaders>,
-    register: Arc<Register>,
+    cluster_view: Arc<ClusterView>,
     /// Whether the last write failed, and was logged.
     has_failed: bool,
 }
@@ -42,19 +42,19 @@ impl AddressBook {
         directory: &Path,
         cluster: ClusterId,
         leaders: Arc<Leaders>,
-        register: Arc<Register>,
+        cluster_view: Arc<ClusterView>,
     ) -> Self {
         let (path, cluster) = (directory.join(FILE), format!("{:032x}", cluster.0));
         let read = text_file::read_settings(&path).ok().and_then(|text| serde_json::from_str(&text).ok());
         let stored = read.filter(|read: &Contents| read.cluster == cluster);
         let stored = stored.unwrap_or(Contents { cluster, members: BTreeMap::new() });
         leaders.remember(&stored.members);
-        Self { path, stored, leaders, register, has_failed: false }
+        Self { path, stored, leaders, cluster_view, has_failed: false }
     }
 
     /// Rewrites the file if a member has come, gone or moved.
     pub fn update(&mut self) {
-        let (mut contents, members) = (self.stored.clone(), self.register.members());
+        let (mut contents, members) = (self.stored.clone(), self.cluster_view.members());
         contents.members.extend(self.leaders.reached());
         contents.members.retain(|node, _| members.has(NodeId(*node)));
         if contents == self.stored {

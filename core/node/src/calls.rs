@@ -10,14 +10,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use pinion_protocol::card::Card;
 use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::handshake::Handshake;
 use pinion_protocol::packet::{GREETING_BYTES_MAX, Kind, Packets, put};
 use pinion_protocol::tls::{HUNG_UP, NodeIdentity, Session, explain};
 use pinion_runtime::resolver::lookup;
 
 /// Another node is given so long for each step of a call.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// A call has so many steps at most: who sends byte after byte would always be in time.
 const READS_MAX: usize = 32;
 
@@ -42,18 +42,18 @@ impl From<rustls::Error> for Failure {
 }
 
 /// The card of a node, or the address that refused and its reason.
-pub type Answer = Result<Card, (SocketAddr, String)>;
+pub type Answer = Result<Handshake, (SocketAddr, String)>;
 
 /// Who asks, and answers.
 pub struct Caller<'a> {
     /// What it says of itself.
-    pub own: Card,
+    pub own: Handshake,
     tls: Option<&'a NodeIdentity>,
     misfits: Mutex<BTreeMap<Endpoint, String>>,
 }
 
 impl<'a> Caller<'a> {
-    pub fn new(own: Card, tls: Option<&'a NodeIdentity>) -> Self {
+    pub fn new(own: Handshake, tls: Option<&'a NodeIdentity>) -> Self {
         Self { own, tls, misfits: Mutex::default() }
     }
 
@@ -93,7 +93,7 @@ impl<'a> Caller<'a> {
     }
 
     fn call(&self, endpoint: &Endpoint, address: SocketAddr) -> Result<Answer, Failure> {
-        let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+        let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         let mut call =
             Call::begin(stream, self.tls.map(|tls| Session::dial_endpoint(tls, endpoint)).transpose()?)?;
         while call.session.as_ref().is_some_and(Session::is_handshaking) {
@@ -103,26 +103,26 @@ impl<'a> Caller<'a> {
         }
         call.send(Kind::Hello, &self.own);
         match call.receive()? {
-            (Kind::Welcome, card) => Card::read(&card).map(Ok).map_err(Failure::Misfit),
+            (Kind::Welcome, handshake) => Handshake::read(&handshake).map(Ok).map_err(Failure::Misfit),
             (Kind::Refusal, why) => Ok(Err((address, String::from_utf8_lossy(&why).into_owned()))),
             _ => Err(Failure::Silent),
         }
     }
 
     /// Tells somebody who has connected who this is. Answers what it said of itself.
-    pub fn answer(&self, stream: TcpStream, from: SocketAddr) -> Option<Card> {
-        let card = self.take_call(stream);
-        if let Err(Failure::Misfit(why)) = &card {
+    pub fn answer(&self, stream: TcpStream, from: SocketAddr) -> Option<Handshake> {
+        let handshake = self.take_call(stream);
+        if let Err(Failure::Misfit(why)) = &handshake {
             tracing::warn!("rejected {from} on the peer port: {why}");
         }
-        card.ok()
+        handshake.ok()
     }
 
-    fn take_call(&self, stream: TcpStream) -> Result<Card, Failure> {
+    fn take_call(&self, stream: TcpStream) -> Result<Handshake, Failure> {
         let mut call = Call::begin(stream, self.tls.map(|tls| Session::new(tls.accepting())).transpose()?)?;
-        let (Kind::Hello, card) = call.receive()? else { return Err(Failure::Silent) };
+        let (Kind::Hello, handshake) = call.receive()? else { return Err(Failure::Silent) };
         call.send(Kind::Welcome, &self.own);
-        Card::read(&card).map_err(Failure::Misfit)
+        Handshake::read(&handshake).map_err(Failure::Misfit)
     }
 }
 
@@ -136,8 +136,8 @@ struct Call {
 
 impl Call {
     fn begin(mut stream: TcpStream, mut session: Option<Session>) -> Result<Self, Failure> {
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
         if let Some(session) = &mut session {
             let _ = stream.write_all(&session.take_outgoing());
@@ -145,9 +145,9 @@ impl Call {
         Ok(Self { stream, session, packets: Packets::default(), reads_left: READS_MAX })
     }
 
-    fn send(&mut self, kind: Kind, card: &Card) {
+    fn send(&mut self, kind: Kind, handshake: &Handshake) {
         let mut bytes = Vec::new();
-        put(&mut bytes, kind, |out| out.extend(card.to_bytes()));
+        put(&mut bytes, kind, |out| out.extend(handshake.to_bytes()));
         if let Some(session) = &mut self.session {
             let _ = session.seal(&std::mem::take(&mut bytes), &mut bytes);
         }

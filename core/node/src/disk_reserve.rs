@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pinion_runtime::budget::usage::Share;
-use pinion_shard::register::Register;
+use pinion_shard::cluster_view::ClusterView;
 
 /// The setting counts for at most this part of the file system.
 const FILE_SYSTEM_PART: u64 = 4;
@@ -19,7 +19,7 @@ pub(crate) struct DiskReserve {
     pub bytes: u64,
     /// The memtables count too, because their flush needs space.
     pub memory: Share,
-    pub register: Arc<Register>,
+    pub cluster_view: Arc<ClusterView>,
 }
 
 /// The free bytes of a file system, and its size.
@@ -33,10 +33,15 @@ impl DiskReserve {
         // A member of a cluster hands its groups over instead. Some file systems report no size.
         let applies = self.bytes > 0
             && tables.iter().all(|(_, size)| *size > 0)
-            && self.register.members().all().count() == 1;
-        let spare =
-            spare_bytes(self.bytes, self.register.is_short_of_space(), self.memory.of_all(), tables, fixed);
-        self.register.set_short_of_space(applies && spare.is_none());
+            && self.cluster_view.members().all().count() == 1;
+        let spare = spare_bytes(
+            self.bytes,
+            self.cluster_view.is_short_of_space(),
+            self.memory.of_all(),
+            tables,
+            fixed,
+        );
+        self.cluster_view.set_short_of_space(applies && spare.is_none());
         applies && spare.is_none_or(|bytes| bytes < NEAR_BYTES)
     }
 }

@@ -9,7 +9,7 @@ use pinion_shard::directory::rehome::RehomeError;
 use pinion_state::layout::LayoutError;
 
 use super::DirectoryError;
-use super::founding::FoundingError;
+use super::bootstrap::BootstrapError;
 
 /// Why a node does not start, or ended. Each is one sentence that says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +43,7 @@ pub enum NodeError {
     Layout(#[from] LayoutError),
     /// The nodes of a cluster cannot be founded together.
     #[error(transparent)]
-    Founding(#[from] FoundingError),
+    Bootstrap(#[from] BootstrapError),
     /// The groups cannot be homed on the cores there are.
     #[error(transparent)]
     Rehome(#[from] RehomeError),

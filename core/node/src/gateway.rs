@@ -17,7 +17,7 @@ mod links;
 mod listener;
 mod metrics;
 mod objects;
-mod places;
+mod permits;
 mod quota;
 pub mod records;
 
@@ -33,6 +33,7 @@ use host::CoreHost;
 use listener::Share;
 use metrics::Metrics;
 use objects::ObjectStore;
+use permits::{Eviction, Places};
 use pinion_cluster::routing::objects::Objects;
 use pinion_command::acl::Users;
 use pinion_config::{Config, Live};
@@ -46,9 +47,8 @@ use pinion_metrics::logging::NODE;
 use pinion_runtime::allocator::keep_recent_blocks;
 use pinion_runtime::linux::Siblings;
 use pinion_runtime::text_file;
-use pinion_shard::register::Register;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_state::Layout;
-use places::{Eviction, Places};
 use prometheus_client::registry::Registry;
 use quota::Quota;
 pub(super) use quota::descriptors_wanted;
@@ -84,7 +84,7 @@ pub(super) struct Gateways {
 #[derive(Clone)]
 struct Shared {
     cores: Arc<Siblings>,
-    register: Arc<Register>,
+    cluster_view: Arc<ClusterView>,
     live: Published<Live>,
     accounts: Accounts,
     metrics: Metrics,
@@ -97,7 +97,7 @@ impl Gateways {
     /// Binds their ports. Their connections get at most about `descriptors`.
     pub fn bind(config @ Config { gateways, .. }: &Config, descriptors: usize) -> Result<Self, NodeError> {
         let budget = Budget::new(config);
-        let (memory, share) = (places::Memory::new(budget.connection_bytes), gateways.ports.len() > 1);
+        let (memory, share) = (permits::Memory::new(budget.connection_bytes), gateways.ports.len() > 1);
         let keys = read_access_keys(gateways.access_keys_file.as_deref()).map_err(NodeError::Users)?;
         let bind = |&(name, port)| {
             let (listener, address) = listener::bind(name, SocketAddr::new(gateways.bind, port))?;
@@ -129,11 +129,11 @@ impl Gateways {
         &mut self,
         config: &Config,
         layout: &Layout,
-        register: &Arc<Register>,
+        cluster_view: &Arc<ClusterView>,
         objects: &Objects,
         keys: &Keys,
     ) -> Result<(), NodeError> {
-        ObjectStore::open(config, layout, register, objects, keys).map(|store| self.object_store = store)
+        ObjectStore::open(config, layout, cluster_view, objects, keys).map(|store| self.object_store = store)
     }
 
     /// Their metrics. There are none without a gateway.
@@ -145,7 +145,7 @@ impl Gateways {
     pub fn serve(
         self,
         cores: &Arc<Siblings>,
-        register: &Arc<Register>,
+        cluster_view: &Arc<ClusterView>,
         live: &Published<Live>,
         users: &Published<Users>,
         say: &mut dyn FnMut(&str),
@@ -155,13 +155,13 @@ impl Gateways {
         let accounts = Accounts {
             users: users.clone(),
             access_keys,
-            register: register.clone(),
+            cluster_view: cluster_view.clone(),
             cores: cores.clone(),
             live: live.clone(),
         };
         let shared = Shared {
             cores: cores.clone(),
-            register: register.clone(),
+            cluster_view: cluster_view.clone(),
             live: live.clone(),
             accounts,
             metrics,

@@ -6,14 +6,14 @@
 use std::cmp::Reverse;
 use std::net::SocketAddr;
 
-use pinion_protocol::card::{Card, Change};
 use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::handshake::{Change, Handshake};
 use pinion_protocol::tls::NodeIdentity;
-use pinion_state::layout::Founding;
+use pinion_state::layout::Bootstrap;
 use pinion_state::{ClusterId, NodeId};
 
+use super::bootstrap::{BootstrapError, ROUNDS_TOLD, wait};
 use super::calls::Caller;
-use super::founding::{FoundingError, ROUNDS_TOLD, wait};
 
 /// A member is taken out within so many rounds, or its cluster has no majority.
 const ROUNDS_MAX: usize = 300;
@@ -29,13 +29,13 @@ pub fn join(
     caller: &Caller<'_>,
     stop: &mut dyn FnMut() -> bool,
     say: &mut dyn FnMut(&str),
-) -> Result<(Founding, u32), FoundingError> {
+) -> Result<(Bootstrap, u32), BootstrapError> {
     for round in 0.. {
-        if let Some(member) = ask_all(caller, |card| membership(&caller.own, card))? {
+        if let Some(member) = ask_all(caller, |handshake| membership(&caller.own, handshake))? {
             return Ok(member);
         }
         if stop() {
-            return Err(FoundingError::Stopped);
+            return Err(BootstrapError::Stopped);
         }
         if round % ROUNDS_TOLD == 0 {
             say("joining the cluster: waiting for a majority of its members to agree. An eighth node also \
@@ -53,7 +53,7 @@ pub fn join(
 ///
 /// # Errors
 /// Why it stays.
-pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), FoundingError> {
+pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), BootstrapError> {
     remove_at(&Endpoint::join(nodes, &[]), tls, member, false)
 }
 
@@ -67,24 +67,25 @@ pub fn remove_at(
     tls: Option<&NodeIdentity>,
     member: u64,
     may_lose_objects: bool,
-) -> Result<(), FoundingError> {
-    let cards = cards(nodes, tls)?;
-    if !cards[0].members.contains(&member) {
-        return Err(FoundingError::Disagreement(format!(
+) -> Result<(), BootstrapError> {
+    let handshakes = handshakes(nodes, tls)?;
+    if !handshakes[0].members.contains(&member) {
+        return Err(BootstrapError::Disagreement(format!(
             "{member:012x} is not a member, so nothing was changed. `pinionctl cluster members` lists \
              the members"
         )));
     }
     // A node that has missed its coming does not list it either.
-    let is_gone =
-        |card: &Card| card.members_version > cards[0].members_version && !card.members.contains(&member);
+    let is_gone = |handshake: &Handshake| {
+        handshake.members_version > handshakes[0].members_version && !handshake.members.contains(&member)
+    };
     let change = if may_lose_objects { Change::RemoveLost(member) } else { Change::Remove(member) };
     let caller = Caller::new(card_of_tool(nodes, Some(change)), tls);
     for round in 0..ROUNDS_MAX {
-        match ask_all(&caller, |card| is_gone(card).then_some(())) {
-            Err(FoundingError::Refused { .. }) if round < ROUNDS_REFUSED => {}
-            Err(FoundingError::Refused { address, refusal }) => {
-                return Err(FoundingError::Disagreement(format!(
+        match ask_all(&caller, |handshake| is_gone(handshake).then_some(())) {
+            Err(BootstrapError::Refused { .. }) if round < ROUNDS_REFUSED => {}
+            Err(BootstrapError::Refused { address, refusal }) => {
+                return Err(BootstrapError::Disagreement(format!(
                     "the member was not removed: {address} answered that {refusal}"
                 )));
             }
@@ -103,16 +104,16 @@ pub fn remove_at(
     ))
 }
 
-fn card_of_tool(nodes: &[Endpoint], change: Option<Change>) -> Card {
+fn card_of_tool(nodes: &[Endpoint], change: Option<Change>) -> Handshake {
     let (nodes, named_nodes) = Endpoint::split(nodes);
-    Card { named_nodes, ..Card::of_nobody(nodes, change) }
+    Handshake { named_nodes, ..Handshake::of_nobody(nodes, change) }
 }
 
 /// What came of asking, with the reasons that are known.
-fn unreached(caller: &Caller<'_>, outcome: &str) -> FoundingError {
+fn unreached(caller: &Caller<'_>, outcome: &str) -> BootstrapError {
     let reasons: String =
         caller.misfits().iter().map(|(address, why)| format!("; node {address}: {why}")).collect();
-    FoundingError::Disagreement(format!("{outcome}{reasons}"))
+    BootstrapError::Disagreement(format!("{outcome}{reasons}"))
 }
 
 /// The members of the cluster of these nodes, by their ids, and what those say of themselves that can be reached.
@@ -122,7 +123,7 @@ fn unreached(caller: &Caller<'_>, outcome: &str) -> FoundingError {
 pub fn members(
     nodes: &[SocketAddr],
     tls: Option<&NodeIdentity>,
-) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
+) -> Result<Vec<(u64, Option<Handshake>)>, BootstrapError> {
     members_at(&Endpoint::join(nodes, &[]), tls)
 }
 
@@ -133,56 +134,60 @@ pub fn members(
 pub fn members_at(
     nodes: &[Endpoint],
     tls: Option<&NodeIdentity>,
-) -> Result<Vec<(u64, Option<Card>)>, FoundingError> {
-    let cards = cards(nodes, tls)?;
-    let card_of = |member: u64| cards.iter().find(|card| card.node == member).cloned();
-    Ok(cards[0].members.iter().map(|&member| (member, card_of(member))).collect())
+) -> Result<Vec<(u64, Option<Handshake>)>, BootstrapError> {
+    let handshakes = handshakes(nodes, tls)?;
+    let card_of = |member: u64| handshakes.iter().find(|handshake| handshake.node == member).cloned();
+    Ok(handshakes[0].members.iter().map(|&member| (member, card_of(member))).collect())
 }
 
 /// What the nodes of a cluster say that can be reached, one at least; first who has the newest list of members.
-fn cards(nodes: &[Endpoint], tls: Option<&NodeIdentity>) -> Result<Vec<Card>, FoundingError> {
+fn handshakes(nodes: &[Endpoint], tls: Option<&NodeIdentity>) -> Result<Vec<Handshake>, BootstrapError> {
     let caller = Caller::new(card_of_tool(nodes, None), tls);
-    let mut cards: Vec<Card> = Vec::new();
+    let mut handshakes: Vec<Handshake> = Vec::new();
     let (mut addresses, mut asked) = (nodes.to_vec(), 0);
     while let Some(address) = addresses.get(asked) {
         asked += 1;
-        if let Some(Ok(card)) = caller.ask(address) {
-            learn(&mut addresses, &card.known_endpoints());
-            cards.push(card);
+        if let Some(Ok(handshake)) = caller.ask(address) {
+            learn(&mut addresses, &handshake.known_endpoints());
+            handshakes.push(handshake);
         }
     }
-    tiny_sort::stable::sort_by_key(&mut cards, |card| {
-        Reverse((card.cluster.is_some(), card.members_version))
+    tiny_sort::stable::sort_by_key(&mut handshakes, |handshake| {
+        Reverse((handshake.cluster.is_some(), handshake.members_version))
     });
-    if cards.first().is_none_or(|card| card.cluster.is_none()) {
+    if handshakes.first().is_none_or(|handshake| handshake.cluster.is_none()) {
         return Err(unreached(&caller, "none of these nodes can be reached, or none belongs to a cluster"));
     }
-    Ok(cards)
+    Ok(handshakes)
 }
 
 /// Asks every other node once, and those that they know of, until one says what is wanted.
-fn ask_all<T>(caller: &Caller<'_>, wanted: impl Fn(&Card) -> Option<T>) -> Result<Option<T>, FoundingError> {
+fn ask_all<T>(
+    caller: &Caller<'_>,
+    wanted: impl Fn(&Handshake) -> Option<T>,
+) -> Result<Option<T>, BootstrapError> {
     let own = &caller.own;
     let (mut addresses, mut asked, mut refused) = (vec![own.endpoint()], 1, None);
     learn(&mut addresses, &own.listed());
     while let Some(address) = addresses.get(asked) {
         asked += 1;
-        let card = match caller.ask(address) {
-            Some(Ok(card)) => card,
+        let handshake = match caller.ask(address) {
+            Some(Ok(handshake)) => handshake,
             // It may know less than who decides.
             Some(Err((address, refusal))) => {
-                refused = Some(FoundingError::Refused { address, refusal });
+                refused = Some(BootstrapError::Refused { address, refusal });
                 continue;
             }
             None => continue,
         };
-        if let Some(objection) = own.objection(&card).filter(|_| own.protocol_with(&card).is_none()) {
-            return Err(FoundingError::Disagreement(objection));
+        if let Some(objection) = own.objection(&handshake).filter(|_| own.protocol_with(&handshake).is_none())
+        {
+            return Err(BootstrapError::Disagreement(objection));
         }
-        if let Some(found) = wanted(&card).filter(|_| card.cluster.is_some()) {
+        if let Some(found) = wanted(&handshake).filter(|_| handshake.cluster.is_some()) {
             return Ok(Some(found));
         }
-        learn(&mut addresses, &card.known_endpoints());
+        learn(&mut addresses, &handshake.known_endpoints());
     }
     refused.map_or(Ok(None), Err)
 }
@@ -197,15 +202,15 @@ fn learn(addresses: &mut Vec<Endpoint>, told: &[Endpoint]) {
 }
 
 /// What this node is to a cluster, and how many data groups that has, if another node says that it is a member.
-pub(super) fn membership(own: &Card, card: &Card) -> Option<(Founding, u32)> {
-    let cluster = u128::from_str_radix(card.cluster.as_ref()?, 16).ok()?;
-    let founders = card.founders.iter().copied().map(NodeId).collect();
-    let founding = Founding {
+pub(super) fn membership(own: &Handshake, handshake: &Handshake) -> Option<(Bootstrap, u32)> {
+    let cluster = u128::from_str_radix(handshake.cluster.as_ref()?, 16).ok()?;
+    let founders = handshake.founders.iter().copied().map(NodeId).collect();
+    let bootstrap = Bootstrap {
         cluster: ClusterId(cluster),
         node: NodeId(own.node),
         founders,
-        replication_factor: card.replication_factor,
-        placement: card.voter_sets(),
+        replication_factor: handshake.replication_factor,
+        placement: handshake.voter_sets(),
     };
-    card.members.contains(&own.node).then_some((founding, card.groups))
+    handshake.members.contains(&own.node).then_some((bootstrap, handshake.groups))
 }

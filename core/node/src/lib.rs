@@ -9,20 +9,20 @@
 mod acl_file;
 mod address_book;
 pub mod admin;
+mod bootstrap;
 mod calls;
 mod cgroup;
 mod code;
 mod console;
 mod directory;
 mod disk_reserve;
-mod doors;
 mod error;
-mod founding;
 mod gateway;
 mod hardware;
 mod joining;
 pub mod key_file;
 mod limits;
+mod listen_sockets;
 mod monitor;
 mod names;
 mod panics;
@@ -41,9 +41,9 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
+pub use bootstrap::BootstrapError;
 pub use directory::{Directory, DirectoryError, LOCK_FILE};
 pub use error::NodeError;
-pub use founding::FoundingError;
 pub use gateway::records;
 pub use hardware::{look as look_at_hardware, resources as look_at_resources};
 pub use joining::{members, members_at, remove as remove_member, remove_at as remove_member_at};

@@ -9,7 +9,7 @@ use pinion_protocol::endpoint::HostName;
 use tracing::{info, warn};
 
 use super::NodeError;
-use super::founding::{FoundingError, ROUNDS_TOLD, wait};
+use super::bootstrap::{BootstrapError, ROUNDS_TOLD, wait};
 
 /// While the node waits for its own name, it looks the name up once in so many rounds of [`wait`].
 const ROUNDS_PER_LOOKUP: usize = 5;
@@ -93,7 +93,7 @@ fn await_own(
             }
         }
         if stop() {
-            return Err(FoundingError::Stopped.into());
+            return Err(BootstrapError::Stopped.into());
         }
         wait()?;
     }
@@ -169,6 +169,6 @@ mod tests {
         assert_eq!((nodes.own.to_string(), asked.get()), ("127.0.0.1:7400".to_owned(), 2));
         asked.set(0);
         let stopped = resolve(&config, &late, &mut || true);
-        assert!(matches!(stopped, Err(NodeError::Founding(FoundingError::Stopped))));
+        assert!(matches!(stopped, Err(NodeError::Bootstrap(BootstrapError::Stopped))));
     }
 }

@@ -21,7 +21,7 @@ const COMMIT: Option<&str> = option_env!("PINION_COMMIT");
 const REPORTS_MAX: usize = 16;
 
 /// A disk or a reader that is stuck keeps a broken server alive for so long, at most.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// From now on a panic of any thread leaves a report in `data_dir`, if that is there, and ends the process by an abort.
 pub fn report_panics(data_dir: &Path, logs: Logs) {
@@ -36,7 +36,7 @@ pub fn report_panics(data_dir: &Path, logs: Logs) {
         }
         #[expect(clippy::disallowed_methods, reason = "there is nothing to wait for but the time")]
         let end = || {
-            std::thread::sleep(PATIENCE);
+            std::thread::sleep(TIMEOUT);
             std::process::abort();
         };
         let _ = std::thread::Builder::new().name("panic".to_owned()).spawn(end);

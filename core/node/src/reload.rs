@@ -15,12 +15,12 @@ use pinion_config::{
 };
 use pinion_gateway::access::AccessKeys;
 use pinion_io::crypto::Keys;
-use pinion_mesh::chore::{Answer, Chore};
+use pinion_mesh::blocking_job::{Answer, BlockingJob};
 use pinion_mesh::publish::Published;
 use pinion_metrics::logging::Logs;
 use pinion_protocol::tls::{Identity, IdentityError, NodeIdentity};
 use pinion_runtime::text_file::{self, SETTINGS_BYTES_MAX};
-use pinion_shard::register::accounts::Import;
+use pinion_shard::cluster_view::accounts::Import;
 use toml_edit::{DocumentMut, Item};
 
 use super::shared_users::{self, SharedUsers};
@@ -234,17 +234,17 @@ impl<'a> Reload<'a> {
     }
 
     /// Carries out what a core asked for.
-    pub fn carry_out(&self, chore: &Chore) -> Answer {
-        match chore {
-            Chore::RewriteConfig => self.rewrite(),
+    pub fn carry_out(&self, blocking_job: &BlockingJob) -> Answer {
+        match blocking_job {
+            BlockingJob::RewriteConfig => self.rewrite(),
             // The core then makes the change.
-            Chore::LoadUsers if self.are_users_shared() => {
+            BlockingJob::LoadUsers if self.are_users_shared() => {
                 if self.loaded.password.is_none() && self.loaded.gateways.access_keys_file.is_none() {
                     self.acl_file()?;
                 }
                 self.read_user_files(None).map_err(not_loaded)
             }
-            Chore::LoadUsers => {
+            BlockingJob::LoadUsers => {
                 let text = acl_file::read(Some(self.acl_file()?))?;
                 let loaded = |users: &Users| match users.shared_version() {
                     0 => acl_file::users(&self.loaded, text.as_deref(), users),
@@ -254,7 +254,7 @@ impl<'a> Reload<'a> {
                 self.warn_of_unkept_default();
                 Ok(())
             }
-            Chore::SaveUsers => {
+            BlockingJob::SaveUsers => {
                 let (path, users) = (self.acl_file()?, self.users.newest());
                 if self.loaded.password.is_some() && users.default_user().is_open() {
                     return Err(
@@ -270,11 +270,11 @@ impl<'a> Reload<'a> {
                 }
                 Ok(())
             }
-            Chore::TrimMemory => {
+            BlockingJob::TrimMemory => {
                 pinion_runtime::allocator::trim();
                 Ok(())
             }
-            Chore::SetConfig(changes) => {
+            BlockingJob::SetConfig(changes) => {
                 let changes = changes.iter().map(|(name, value)| (&name[..], &value[..]));
                 self.change(changes, || Ok(()))
             }

@@ -9,7 +9,7 @@ use pinion_metrics::storage;
 use pinion_runtime::{Inbox, Machine, Outbox};
 use pinion_server::turn::Core;
 use pinion_server::turn::reporter::Reporter;
-use pinion_shard::{Groups, Standing};
+use pinion_shard::{Groups, ReplicaHealth};
 use pinion_state::Now;
 use pinion_wal::GroupId;
 use tracing::{error, info, warn};
@@ -53,7 +53,8 @@ impl Served {
     ) -> Self {
         let groups = core.owner();
         for id in groups.ids() {
-            if let Some(Standing::Damaged(why) | Standing::Halted(why)) = groups.standing(id) {
+            if let Some(ReplicaHealth::Damaged(why) | ReplicaHealth::Halted(why)) = groups.replica_health(id)
+            {
                 refuses(id, why);
             }
         }
@@ -75,13 +76,15 @@ impl Served {
     fn go_on_starting(&mut self, now: Mono) {
         let groups = self.core.owner();
         self.is_starting = !groups.is_ready();
-        let accounts = &groups.register().accounts;
+        let accounts = &groups.cluster_view().accounts;
         if !self.is_starting && accounts.version() > 0 && accounts.has_import() {
             // An operator who has changed a password expects it to work at once.
             self.is_starting =
                 now < *self.users_awaited_until.get_or_insert(now.plus_millis(USERS_AWAITED_MS));
         }
-        if !self.is_starting && groups.ids().all(|id| matches!(groups.standing(id), Some(Standing::Sound))) {
+        if !self.is_starting
+            && groups.ids().all(|id| matches!(groups.replica_health(id), Some(ReplicaHealth::Healthy)))
+        {
             self.healthy_cores.fetch_add(1, Ordering::Relaxed);
         }
         self.is_open |= !self.is_starting;
@@ -114,7 +117,7 @@ impl Served {
     fn tell(&mut self) {
         let groups = self.core.owner();
         for &id in &groups.halted()[self.told..] {
-            if let Some(Standing::Halted(why)) = groups.standing(id) {
+            if let Some(ReplicaHealth::Halted(why)) = groups.replica_health(id) {
                 refuses(id, why);
             }
         }

@@ -1,4 +1,4 @@
-//! Passes the node's files to the [users that its cluster shares](pinion_shard::register::accounts), and keeps two marker files.
+//! Passes the node's files to the [users that its cluster shares](pinion_shard::cluster_view::accounts), and keeps two marker files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use pinion_command::acl::{Users, shared};
 use pinion_config::Config;
 use pinion_gateway::access::AccessKeys;
 use pinion_metrics::logging::NODE;
-use pinion_shard::register::Register;
-use pinion_shard::register::accounts::{Import, SharedAccounts};
+use pinion_shard::cluster_view::ClusterView;
+use pinion_shard::cluster_view::accounts::{Import, SharedAccounts};
 use pinion_state::catalog::accounts::{Accounts, Files, Scope};
 use pinion_state::members::Level;
 use tracing::{info, warn};
 
-use super::{NodeError, acl_file, founding};
+use super::{NodeError, acl_file, bootstrap};
 
 /// Exists if the cluster shares its users, or is new. It outlasts the loss of the node's replica of group 0.
 pub(super) const SHARED: &str = "SHARED_USERS";
@@ -45,7 +45,7 @@ pub(super) fn mark_new_cluster(directory: &Path, files: &Files) -> Result<(), No
         warn!(target: NODE, "the users and access keys are too large to share, so each node keeps its own");
         return Ok(());
     }
-    founding::create_marker(directory, SHARED)
+    bootstrap::create_marker(directory, SHARED)
         .map_err(|cause| NodeError::System { what: "cannot record that the users are shared", cause })
 }
 
@@ -53,13 +53,13 @@ pub(super) fn mark_new_cluster(directory: &Path, files: &Files) -> Result<(), No
 #[derive(Clone)]
 pub(super) struct SharedUsers {
     directory: PathBuf,
-    register: Arc<Register>,
+    cluster_view: Arc<ClusterView>,
 }
 
 impl SharedUsers {
     /// Call it before the cores open.
-    pub fn open(directory: &Path, register: Arc<Register>, files: Files, is_new: bool) -> Self {
-        let this = Self { directory: directory.to_owned(), register };
+    pub fn open(directory: &Path, cluster_view: Arc<ClusterView>, files: Files, is_new: bool) -> Self {
+        let this = Self { directory: directory.to_owned(), cluster_view };
         if directory.join(SHARED).exists() {
             this.accounts().expect(true);
             if !is_new {
@@ -71,7 +71,7 @@ impl SharedUsers {
     }
 
     pub fn accounts(&self) -> &SharedAccounts {
-        &self.register.accounts
+        &self.cluster_view.accounts
     }
 
     /// How files that were just read are to be imported. A request to load them counts once.
@@ -79,7 +79,7 @@ impl SharedUsers {
         if !self.directory.join(LOAD).exists() {
             return MERGE;
         }
-        match founding::remove(&self.directory, LOAD) {
+        match bootstrap::remove(&self.directory, LOAD) {
             // Its files are in force anyway.
             Ok(()) if !self.accounts().are_shared() => return MERGE,
             Ok(()) => info!(target: NODE, "found {LOAD}: this node's files replace the users of the cluster"),
@@ -95,12 +95,12 @@ impl SharedUsers {
     pub fn update_marker(&self) {
         let (accounts, directory) = (self.accounts(), &self.directory);
         if accounts.version() > 0 {
-            if !accounts.is_expected() && founding::create_marker(directory, SHARED).is_ok() {
+            if !accounts.is_expected() && bootstrap::create_marker(directory, SHARED).is_ok() {
                 accounts.expect(true);
             }
-        } else if accounts.is_expected() && self.register.level() == Level::OPERATIONS {
+        } else if accounts.is_expected() && self.cluster_view.level() == Level::OPERATIONS {
             // The cluster was created together with nodes of an older release.
-            accounts.expect(founding::remove(directory, SHARED).is_err());
+            accounts.expect(bootstrap::remove(directory, SHARED).is_err());
         }
     }
 }

@@ -21,18 +21,20 @@ use pinion_lsm::{Cache, Engine};
 use pinion_mesh::publish::Published;
 use pinion_metrics::board::Board;
 use pinion_metrics::logging::{Logs, NODE};
-use pinion_protocol::card::Card;
-use pinion_runtime::budget::ledger::{Leases, Ledger, RECEIVE_BUFFER_BYTES, Use};
-use pinion_runtime::linux::{Cores, Doors, HostOptions, Opening, Plan, StartError, Way, choose_backend};
+use pinion_protocol::handshake::Handshake;
+use pinion_runtime::budget::memory_budget::{MemoryBudget, RECEIVE_BUFFER_BYTES, Reservations, Use};
+use pinion_runtime::linux::{
+    Cores, HostOptions, ListenSockets, Opening, Plan, StartError, Way, choose_backend,
+};
 use pinion_runtime::{Tsc, allocator, text_file};
 use pinion_server::turn::reporter::Reporter;
 use pinion_server::turn::{Core, Settings};
-use pinion_shard::clock::Word;
+use pinion_shard::clock::TimestampAllocator;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_shard::directory::loss::accept_loss;
 use pinion_shard::directory::rehome;
-use pinion_shard::register::Register;
-use pinion_shard::{Groups, OpenError, Standing};
-use pinion_state::layout::{self, Founding, Wanted};
+use pinion_shard::{Groups, OpenError, ReplicaHealth};
+use pinion_state::layout::{self, Bootstrap, Wanted};
 use pinion_state::members::Level;
 use pinion_state::{CATALOG_GROUP, ClusterId, Layout, NodeId};
 use pinion_wal::GroupId;
@@ -42,13 +44,13 @@ use tracing::{debug, error, info, warn};
 use super::address_book::AddressBook;
 use super::calls::Caller;
 use super::disk_reserve::DiskReserve;
-use super::doors::{self, Entrance};
 use super::limits::{fit_clients, fit_gateways};
+use super::listen_sockets::{self, NodeListeners};
 use super::served::Served;
 use super::shared_users::{self, SharedUsers};
 use super::watch::watch_with;
 use super::{
-    Directory, Load, NodeError, Reload, Supervisor, acl_file, founding, joining, key_file, make_room_for,
+    Directory, Load, NodeError, Reload, Supervisor, acl_file, bootstrap, joining, key_file, make_room_for,
     reload, report_panics, volumes,
 };
 use crate::admin::http::Port;
@@ -123,7 +125,7 @@ fn serve(
         choose_backend(config.io_backend).map_err(|cause| NodeError::Backend(config.io_backend, cause))?;
     let mut asked = || signals.next() == Some(Asked::Stop);
     let config = &super::names::resolve(config, &pinion_runtime::resolver::lookup, &mut asked)?;
-    let Entrance { doors, names, port, core_ports, socket_file } = Entrance::open(config)?;
+    let NodeListeners { listen_sockets, names, port, core_ports, socket_file } = NodeListeners::open(config)?;
     let unbound = |address, cause| NodeError::Admin { address, cause };
     let admin = config
         .admin
@@ -133,8 +135,9 @@ fn serve(
     // Held until the process is gone: on some ways out, cores that nobody waits for still write.
     let directory = ManuallyDrop::new(Directory::hold(&config.data_dir)?);
     let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
-    for line in
-        [doors::shortened(config.backlog, &allowed), doors::out_of_reach(config)].into_iter().flatten()
+    for line in [listen_sockets::shortened(config.backlog, &allowed), listen_sockets::out_of_reach(config)]
+        .into_iter()
+        .flatten()
     {
         say(&line);
     }
@@ -146,12 +149,13 @@ fn serve(
     }
     say(&format!("I/O back end: {io}"));
     let gateway_bytes = super::gateway::memory_bytes(config);
-    let ledger = Ledger::divide(config.memory_bytes - gateway_bytes, config.cpus.len());
-    let ledger = if tls.identity.is_some() { ledger.with_tls() } else { ledger };
-    let ledger = if config.nodes.is_some() { ledger.with_nodes() } else { ledger }.with_program();
+    let memory_budget = MemoryBudget::divide(config.memory_bytes - gateway_bytes, config.cpus.len());
+    let memory_budget = if tls.identity.is_some() { memory_budget.with_tls() } else { memory_budget };
+    let memory_budget =
+        if config.nodes.is_some() { memory_budget.with_nodes() } else { memory_budget }.with_program();
     let gateway_line =
         if gateway_bytes > 0 { format!(", gateways {} MiB", gateway_bytes >> 20) } else { String::new() };
-    say(&format!("memory: {} MiB ({ledger}{gateway_line})", config.memory_bytes >> 20));
+    say(&format!("memory: {} MiB ({memory_budget}{gateway_line})", config.memory_bytes >> 20));
     let safe_mib = SAFE_MEMORY_BYTES.max(config.cpus.len() as u64 * SAFE_MEMORY_BYTES_PER_CORE) >> 20;
     if config.memory_bytes < safe_mib << 20 {
         warn!(target: NODE, "overload can exceed a memory budget this small. Raise memory to {safe_mib}MiB or more");
@@ -163,33 +167,34 @@ fn serve(
         warn!(target: NODE, "--placement is ignored because the cluster already exists: remove it. `pinionctl cluster \
          status` shows where the groups are");
     }
-    let is_new = founding::is_joining(directory.path(), joins)? || stored.is_none();
+    let is_new = bootstrap::is_joining(directory.path(), joins)? || stored.is_none();
     let acl_text = acl_file::read(config.acl_file.as_deref()).map_err(NodeError::Users)?;
     let keys_of_file = gateways.access_keys.newest();
     let user_files = shared_users::files(config, acl_text.as_deref(), Option::as_ref(&keys_of_file))
         .map_err(NodeError::Users)?;
     let founds = stored.is_none() && !joins;
-    let (founding, groups) = match stored {
-        Some(layout) => (founding_of(&layout, config), config.groups),
-        None => founding(config, &directory, &doors, port, &tls, &mut asked, say)?,
+    let (bootstrap, groups) = match stored {
+        Some(layout) => (bootstrap_of(&layout, config), config.groups),
+        None => bootstrap(config, &directory, &listen_sockets, port, &tls, &mut asked, say)?,
     };
     if founds && config.nodes.is_some() {
         shared_users::mark_new_cluster(directory.path(), &user_files)?;
     }
-    let layout = lay_out(config, (&directory, &opened.volumes, &keys), &ledger, founding, groups, say)?;
-    founding::forget_identity(directory.path())?;
+    let layout =
+        lay_out(config, (&directory, &opened.volumes, &keys), &memory_budget, bootstrap, groups, say)?;
+    bootstrap::forget_identity(directory.path())?;
     let mut node = Node {
-        register: Arc::new(Register::new(layout.first_members())),
+        cluster_view: Arc::new(ClusterView::new(layout.first_members())),
         layout,
         is_new,
         volumes: opened.volumes.clone(),
         board: admin
             .is_some()
             .then(|| Arc::new(Board::new(config.cpus.len()).with_metrics(gateways.registry()))),
-        ..Node::new(config, &ledger, port, live(config, clients_possible, tls), acl_text.as_deref())?
+        ..Node::new(config, &memory_budget, port, live(config, clients_possible, tls), acl_text.as_deref())?
     };
-    let shared_users = SharedUsers::open(directory.path(), node.register.clone(), user_files, founds);
-    gateways.open_objects(config, &node.layout, &node.register, &node.settings.objects, &keys)?;
+    let shared_users = SharedUsers::open(directory.path(), node.cluster_view.clone(), user_files, founds);
+    gateways.open_objects(config, &node.layout, &node.cluster_view, &node.settings.objects, &keys)?;
     node.settings.keys = keys.clone();
     node.settings.io_backend = io.backend;
     if !core_ports.is_empty() {
@@ -200,32 +205,38 @@ fn serve(
     }
     node.settings.neighbours = config.nodes.as_ref().map(|nodes| Neighbours {
         // The other half is for entries that they lack.
-        unsent_bytes_max: ledger.bytes_per_core(Use::Nodes) / 2,
-        ..Neighbours::new(card(config, nodes, &node.layout, port))
+        unsent_bytes_max: memory_budget.bytes_per_core(Use::Nodes) / 2,
+        ..Neighbours::new(handshake(config, nodes, &node.layout, port))
             .announcing(Some(&config.announce.for_ports(config.has_plain_port())))
     });
-    let (board, register) = (node.board.clone(), node.register.clone());
+    let (board, cluster_view) = (node.board.clone(), node.cluster_view.clone());
     let mut address_book = node.settings.neighbours.as_ref().map(|neighbours| {
-        AddressBook::open(directory.path(), node.layout.cluster, neighbours.leaders.clone(), register.clone())
+        AddressBook::open(
+            directory.path(),
+            node.layout.cluster,
+            neighbours.leaders.clone(),
+            cluster_view.clone(),
+        )
     });
     let (layout, cores) = (node.layout.clone(), config.cpus.len());
     let (vitals, live) = (node.settings.vitals.clone(), node.settings.live.clone());
     let users = node.settings.users.clone();
     let (memory, healthy_cores) = (node.settings.usage.share(), node.healthy_cores.clone());
-    let reserve = DiskReserve { bytes: config.disk_reserve_bytes(), memory, register: register.clone() };
+    let reserve =
+        DiskReserve { bytes: config.disk_reserve_bytes(), memory, cluster_view: cluster_view.clone() };
     let plan = Plan {
         cpus: config.cpus.clone(),
-        doors,
+        listen_sockets,
         backlog: config.backlog,
         data_dir: Some(directory.path().to_owned()),
         options: HostOptions {
-            receive_buffers: ledger.receive_buffers(),
+            receive_buffers: memory_budget.receive_buffers(),
             receive_buffer_bytes: usize::try_from(RECEIVE_BUFFER_BYTES).expect("small"),
             backend: io.backend,
             ..HostOptions::default()
         },
         live: live.clone(),
-        tls_memory: ledger.tls_memory(),
+        tls_memory: memory_budget.tls_memory(),
     };
     super::trimmer::start(config.memory_bytes)
         .map_err(|cause| NodeError::System { what: "cannot start the thread that trims the heaps", cause })?;
@@ -249,11 +260,11 @@ fn serve(
         say(&format!("console on {scheme}://{address}/console/"));
     }
     let access_keys = gateways.access_keys.clone();
-    gateways.serve(cores_running.siblings(), &register, &live, &users, say)?;
-    if let Err(error) = founding::end_joining(directory.path()) {
+    gateways.serve(cores_running.siblings(), &cluster_view, &live, &users, say)?;
+    if let Err(error) = bootstrap::end_joining(directory.path()) {
         warn!(target: NODE, "{error}; the next start will accept clients only when all groups have leaders");
     }
-    warn_of_a_wrong_list(config, &register);
+    warn_of_a_wrong_list(config, &cluster_view);
     let mut upkeep = || {
         address_book.iter_mut().for_each(AddressBook::update);
         shared_users.update_marker();
@@ -331,8 +342,8 @@ struct Node {
     layout: Layout,
     /// Whether its directory was laid out by this start, or it has not finished joining.
     is_new: bool,
-    word: Arc<Word>,
-    register: Arc<Register>,
+    allocator: Arc<TimestampAllocator>,
+    cluster_view: Arc<ClusterView>,
     seed: u64,
     settings: Settings,
     log_buffer_bytes: usize,
@@ -357,7 +368,7 @@ struct Node {
 impl Node {
     fn new(
         config: &Config,
-        ledger: &Ledger,
+        memory_budget: &MemoryBudget,
         port: u16,
         live: Live,
         acl_text: Option<&[u8]>,
@@ -376,9 +387,9 @@ impl Node {
         settings.users = Published::new(users);
         settings.password_seed = Seed(random()?);
         settings.protected = config.protected;
-        settings.budgets = ledger.budgets();
+        settings.budgets = memory_budget.budgets();
         settings.memory_bytes_max = config.memory_bytes;
-        settings.buffer_bytes = ledger.bytes(Use::ReceiveBuffers);
+        settings.buffer_bytes = memory_budget.bytes(Use::ReceiveBuffers);
         settings.debug = config.debug;
         settings.databases = config.databases;
         settings.port = port;
@@ -393,23 +404,24 @@ impl Node {
         settings.vitals.set_facts(super::hardware::facts(config.file.as_deref()));
         settings.live = Published::new(live);
         // Replaced by the layout that the directory has.
-        let founding = Founding::alone(ClusterId(1), NodeId(1));
-        let layout = Layout::found(&Wanted { cores, groups: None, founding });
-        let log_buffer_bytes = ledger.bytes_per_core(Use::LogBuffers);
-        let memtable_bytes = ledger.bytes_per_core(Use::Memtables);
-        let row_bytes = usize::try_from(ledger.bytes(Use::Memtables) + ledger.bytes(Use::Cache))
-            .expect("memory is addressable");
+        let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
+        let layout = Layout::found(&Wanted { cores, groups: None, bootstrap });
+        let log_buffer_bytes = memory_budget.bytes_per_core(Use::LogBuffers);
+        let memtable_bytes = memory_budget.bytes_per_core(Use::Memtables);
+        let row_bytes =
+            usize::try_from(memory_budget.bytes(Use::Memtables) + memory_budget.bytes(Use::Cache))
+                .expect("memory is addressable");
         Ok(Self {
             layout,
             is_new: true,
-            word: Arc::default(),
-            register: Arc::default(),
+            allocator: Arc::default(),
+            cluster_view: Arc::default(),
             seed: random_number()?,
             settings,
             log_buffer_bytes,
             memtable_bytes,
             row_bytes,
-            laggard_bytes: ledger.bytes_per_core(Use::Nodes) / 2,
+            laggard_bytes: memory_budget.bytes_per_core(Use::Nodes) / 2,
             snapshot_bytes_per_second: config.snapshot_bytes_per_second.div_ceil(cores.into()),
             zone: config.zone.clone(),
             apply_parallelism: config.apply_parallelism,
@@ -431,7 +443,7 @@ impl Node {
         let times = Rc::new(SyncTimes::new(ticks.clone()));
         let disk = disk.timed(&times).with_keys(self.settings.keys.clone());
         // What cores lease begins with its floor.
-        let floors = Leases::of(&self.settings.budgets);
+        let floors = Reservations::of(&self.settings.budgets);
         let cache = Cache::new(floors.cache.bytes());
         let rows = rows(floors.memtables.bytes(), self.blob_bytes_min);
         let engine = Engine::new(disk.clone(), spawner.clone(), cache, rows);
@@ -446,8 +458,8 @@ impl Node {
             disk,
             spawner,
             engine,
-            word: self.word.clone(),
-            register: self.register.clone(),
+            allocator: self.allocator.clone(),
+            cluster_view: self.cluster_view.clone(),
             seed: self.seed ^ u64::from(core.0) << 48,
             options: pinion_shard::Options {
                 stores_load_history: true,
@@ -470,9 +482,11 @@ impl Node {
         if self.settings.neighbours.is_none() && !groups.cluster_members().all().eq([self.layout.replica()]) {
             return Err(CoreError::Company);
         }
-        let (accounts, is_alone) = (&self.register.accounts, groups.cluster_members().all().count() == 1);
-        let is_catalog_lost =
-            matches!(groups.standing(CATALOG_GROUP), Some(Standing::Damaged(_) | Standing::Halted(_)));
+        let (accounts, is_alone) = (&self.cluster_view.accounts, groups.cluster_members().all().count() == 1);
+        let is_catalog_lost = matches!(
+            groups.replica_health(CATALOG_GROUP),
+            Some(ReplicaHealth::Damaged(_) | ReplicaHealth::Halted(_))
+        );
         if is_alone && is_catalog_lost && accounts.is_expected() && accounts.version() == 0 {
             return Err(CoreError::Users);
         }
@@ -522,15 +536,15 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
 }
 
 /// What this node says of itself to the others.
-fn card(config: &Config, nodes: &Nodes, layout: &Layout, port: u16) -> Card {
-    Card {
+fn handshake(config: &Config, nodes: &Nodes, layout: &Layout, port: u16) -> Handshake {
+    Handshake {
         cluster_name: nodes.cluster_name.clone(),
         named_nodes: nodes.named.clone(),
         host_name: nodes.own_name.clone(),
         client_host: config.announced,
         client_port: port,
         client_tls_port: config.tls_port,
-        ..Card::of(layout, nodes.all.clone(), nodes.own)
+        ..Handshake::of(layout, nodes.all.clone(), nodes.own)
     }
 }
 
@@ -541,9 +555,9 @@ fn stored_layout(directory: &Directory) -> Result<Option<Layout>, NodeError> {
 }
 
 /// What a node wants that was founded before.
-fn founding_of(layout: &Layout, config: &Config) -> Founding {
+fn bootstrap_of(layout: &Layout, config: &Config) -> Bootstrap {
     let founders = layout.founders.iter().map(|founder| founder.node()).collect();
-    Founding {
+    Bootstrap {
         cluster: layout.cluster,
         node: layout.node,
         founders,
@@ -559,8 +573,8 @@ fn replication_factor(config: &Config) -> Option<u8> {
 
 /// A node that began alone and has kept its settings would found a second cluster, should it lose its directory.
 /// A node that was recovered and has kept its settings has no replicas, although they name other nodes.
-fn warn_of_a_wrong_list(config: &Config, register: &Register) {
-    let members = register.members().all().count();
+fn warn_of_a_wrong_list(config: &Config, cluster_view: &ClusterView) {
+    let members = cluster_view.members().all().count();
     if members > 1 && config.nodes.as_ref().is_some_and(|nodes| nodes.endpoints().len() == 1) {
         warn!(
             target: NODE,
@@ -579,15 +593,15 @@ fn warn_of_a_wrong_list(config: &Config, register: &Register) {
 }
 
 /// With whom a node with a new directory is founded, or whom it joins, and how many data groups it has.
-fn founding(
+fn bootstrap(
     config: &Config,
     directory: &Directory,
-    doors: &[Doors],
+    listen_sockets: &[ListenSockets],
     port: u16,
     tls: &TlsRules,
     stop: &mut dyn FnMut() -> bool,
     say: &mut dyn FnMut(&str),
-) -> Result<(Founding, Option<u32>), NodeError> {
+) -> Result<(Bootstrap, Option<u32>), NodeError> {
     // 48 bits, and never zero.
     let drawn = NodeId(random_number()? >> 16 | 1);
     // A single server gets one too, because it may grow into a cluster.
@@ -595,26 +609,30 @@ fn founding(
     let Some(nodes) = &config.nodes else {
         let cluster = u128::from(random_number()?) << 64 | u128::from(random_number()?);
         return Ok((
-            Founding { replication_factor, ..Founding::alone(ClusterId(cluster), drawn) },
+            Bootstrap { replication_factor, ..Bootstrap::alone(ClusterId(cluster), drawn) },
             config.groups,
         ));
     };
-    let node = founding::identity(directory.path(), drawn)?;
-    let alone = Founding { replication_factor, ..Founding::alone(ClusterId(1), node) };
-    let layout = Layout::found(&Wanted { cores: count_of(config), groups: config.groups, founding: alone });
-    let own =
-        Card { cluster: None, members: Vec::new(), change: nodes.join, ..card(config, nodes, &layout, port) };
+    let node = bootstrap::identity(directory.path(), drawn)?;
+    let alone = Bootstrap { replication_factor, ..Bootstrap::alone(ClusterId(1), node) };
+    let layout = Layout::found(&Wanted { cores: count_of(config), groups: config.groups, bootstrap: alone });
+    let own = Handshake {
+        cluster: None,
+        members: Vec::new(),
+        change: nodes.join,
+        ..handshake(config, nodes, &layout, port)
+    };
     let placement = if nodes.join.is_none() { &nodes.placement[..] } else { &[] };
     let caller = Caller::new(own.placing(placement), tls.node_identity.as_ref());
     if nodes.join.is_some() {
-        let (founding, groups) = joining::join(&caller, stop, say)?;
-        return Ok((founding, Some(groups)));
+        let (bootstrap, groups) = joining::join(&caller, stop, say)?;
+        return Ok((bootstrap, Some(groups)));
     }
-    let door = doors[0]
+    let listen_socket = listen_sockets[0]
         .iter()
-        .find(|door| door.way == Way::Guest)
+        .find(|listen_socket| listen_socket.way == Way::RemoteRequester)
         .expect("a node of a cluster has a port for the others");
-    Ok((founding::found(&caller, &door.socket, stop, say)?, config.groups))
+    Ok((bootstrap::found(&caller, &listen_socket.socket, stop, say)?, config.groups))
 }
 
 /// Reads the layout of the directory, or founds it, gives up what a person said is lost, and homes the groups on the cores
@@ -622,17 +640,17 @@ fn founding(
 fn lay_out(
     config: &Config,
     (directory, volumes, keys): (&Directory, &Arc<Volumes>, &Keys),
-    ledger: &Ledger,
-    founding: Founding,
+    memory_budget: &MemoryBudget,
+    bootstrap: Bootstrap,
     groups_wanted: Option<u32>,
     say: &mut dyn FnMut(&str),
 ) -> Result<Layout, NodeError> {
-    let wanted = Wanted { cores: count_of(config), groups: groups_wanted, founding };
+    let wanted = Wanted { cores: count_of(config), groups: groups_wanted, bootstrap };
     let disk = Disk::new().with_keys(keys.clone());
     let mut driver = DirectDisk::new(directory.path())?.with_volumes(volumes.clone());
     let layout = block_on(&disk, &mut driver, None, layout::open(&disk, &wanted))?;
     let [proposals, buffers, memtables] =
-        [Use::Proposals, Use::LogBuffers, Use::Memtables].map(|of| ledger.bytes_per_core(of));
+        [Use::Proposals, Use::LogBuffers, Use::Memtables].map(|of| memory_budget.bytes_per_core(of));
     let wal = groups(proposals, buffers, memtables).wal;
     for group in config.accept_losses.iter().copied().map(GroupId) {
         let tasks = Tasks::new(Rc::new(Tsc::new()));

@@ -105,8 +105,8 @@ fn a_start_that_takes_for_ever_can_be_ended() {
         Ok::<_, Infallible>(NeverReady(Ending { poison: None }))
     });
     assert!(matches!(started, Err(StartError::Stopped)));
-    let patience = std::time::Duration::from_secs(20);
-    assert_eq!(ended.recv_timeout(patience), Err(RecvTimeoutError::Disconnected), "a core goes on for ever");
+    let timeout = std::time::Duration::from_secs(20);
+    assert_eq!(ended.recv_timeout(timeout), Err(RecvTimeoutError::Disconnected), "a core goes on for ever");
 }
 
 /// D7: each check fails under its planted bug.

@@ -1,7 +1,7 @@
 //! The thread that started the cores: it waits for a signal, or for a core to end, and ends the others. Now and then it
 //! reads what the system says about the process.
 
-use pinion_mesh::chore::Chore;
+use pinion_mesh::blocking_job::BlockingJob;
 use pinion_metrics::logging::NODE;
 use pinion_metrics::vitals::{Figures, READ_MILLIS, Vitals};
 use pinion_runtime::Exit;
@@ -52,7 +52,7 @@ pub(super) fn watch_with(
         let mut polled = [
             PollFd::new(signals, PollFlags::IN),
             PollFd::new(cores.ended(), PollFlags::IN),
-            PollFd::new(cores.siblings().chore_bell(), PollFlags::IN),
+            PollFd::new(cores.siblings().blocking_job_bell(), PollFlags::IN),
         ];
         match poll(&mut polled, Some(&LOOK)) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
@@ -63,9 +63,9 @@ pub(super) fn watch_with(
         look_at(vitals);
         upkeep();
         reload.follow();
-        cores.siblings().carry_out_chores(&mut |chore| {
-            let answer = reload.carry_out(&chore);
-            if matches!(chore, Chore::LoadUsers | Chore::SetConfig(_)) {
+        cores.siblings().carry_out_blocking_jobs(&mut |blocking_job| {
+            let answer = reload.carry_out(&blocking_job);
+            if matches!(blocking_job, BlockingJob::LoadUsers | BlockingJob::SetConfig(_)) {
                 cores.siblings().let_look();
             }
             answer

@@ -8,13 +8,13 @@
 //! | `text` | encodings and line endings of text files |
 //! | `packet` | framing of connections between nodes |
 //! | `bus` | packets of the pub/sub bus |
-//! | `card` | the handshake message between nodes |
+//! | `handshake` | the handshake message between nodes |
 //! | `endpoint` | host names and peer addresses |
 
 pub mod bus;
-pub mod card;
 pub mod dump;
 pub mod endpoint;
+pub mod handshake;
 pub mod packet;
 pub mod resp;
 pub mod text;

@@ -9,7 +9,7 @@
 //!
 //! | kind | body |
 //! |---|---|
-//! | 1 hello | the [card](super::card) of who has connected, as JSON; the first packet |
+//! | 1 hello | the [card](super::handshake) of who has connected, as JSON; the first packet |
 //! | 2 welcome | the card of who was connected to, as JSON; its first packet |
 //! | 3 refusal | why not, as text; the connection ends |
 //! | 4 frame | a [frame](pinion_shard::consensus::peer::Frame) |

@@ -78,7 +78,7 @@ impl Machine for Echo {
                 }
                 Event::Closed { conn } => drop(self.conns.remove(&conn)),
                 Event::Message { .. } | Event::Refused | Event::HandshakeFailed => {}
-                Event::ChoreDone { .. } | Event::Reached { .. } | Event::GuestCame { .. } => {
+                Event::BlockingJobDone { .. } | Event::Reached { .. } | Event::RemoteRequesterCame { .. } => {
                     unreachable!("an echo asks for nothing, and has no port for other nodes")
                 }
                 Event::Stop => self.stopping = true,

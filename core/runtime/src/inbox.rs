@@ -6,7 +6,7 @@
 //!
 //! | invariant | who keeps it |
 //! |---|---|
-//! | of a connection: `Accepted`, `GuestCame` or `Reached` comes first, `Closed` last, each once | host |
+//! | of a connection: `Accepted`, `RemoteRequesterCame` or `Reached` comes first, `Closed` last, each once | host |
 //! | no event names a connection before the first or after its `Closed` | host |
 //! | nothing but `Sent`, `Broken` and `Closed` follows `ReceiveEnded` | host |
 //! | messages of one core arrive in the order in which it sent them, each once | mesh |
@@ -23,12 +23,12 @@ use crate::{Address, ConnId};
 /// Bytes of an event, to be resolved by [`Inbox::bytes`]. Valid until the end of the turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    place: Place,
+    place: ChunkSource,
     len: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum ChunkSource {
     /// A buffer of the slab, and an offset in it.
     Slab(u16, u16),
     /// An offset in `copied`.
@@ -75,7 +75,7 @@ pub enum Event {
         conn: Option<ConnId>,
     },
     /// Another node connected. Receiving has begun.
-    GuestCame {
+    RemoteRequesterCame {
         /// Its name from now on.
         conn: ConnId,
     },
@@ -124,11 +124,11 @@ pub enum Event {
         /// The message.
         chunk: Chunk,
     },
-    /// What [`Outbox::chore`](crate::Outbox::chore) asked for is done, or refused.
-    ChoreDone {
+    /// What [`Outbox::blocking_job`](crate::Outbox::blocking_job) asked for is done, or refused.
+    BlockingJobDone {
         /// The ticket it was asked with.
         ticket: u32,
-        /// The answer: [`chore::read_answer`](pinion_mesh::chore::read_answer).
+        /// The answer: [`blocking_job::read_answer`](pinion_mesh::blocking_job::read_answer).
         chunk: Chunk,
     },
     /// The server shall stop: answer what is in flight, then call [`Outbox::finish`](crate::Outbox::finish). The host
@@ -195,12 +195,12 @@ impl Inbox {
     pub fn bytes(&self, chunk: Chunk) -> &[u8] {
         let len = chunk.len as usize;
         match chunk.place {
-            Place::Slab(buffer, offset) => {
+            ChunkSource::Slab(buffer, offset) => {
                 let slab = self.slab.as_ref().expect("a chunk of the slab was pushed by a host with one");
                 &slab.bytes(buffer)[usize::from(offset)..][..len]
             }
-            Place::Copied(offset) => &self.copied[offset as usize..][..len],
-            Place::Message(index) => &self.messages[index as usize],
+            ChunkSource::Copied(offset) => &self.copied[offset as usize..][..len],
+            ChunkSource::Message(index) => &self.messages[index as usize],
         }
     }
 
@@ -257,7 +257,7 @@ impl Inbox {
         let offset = u32::try_from(self.copied.len()).expect("a turn receives less than 4 GiB");
         self.copied.extend_from_slice(bytes);
         let len = u32::try_from(bytes.len()).expect("a turn receives less than 4 GiB");
-        self.events.push(Event::Received { conn, chunk: Chunk { place: Place::Copied(offset), len } });
+        self.events.push(Event::Received { conn, chunk: Chunk { place: ChunkSource::Copied(offset), len } });
     }
 
     /// The same, for bytes that arrived in pieces: those that follow a piece of the same connection are one with it.
@@ -266,9 +266,10 @@ impl Inbox {
     /// When `bytes` is empty.
     pub fn push_received_piece(&mut self, conn: ConnId, bytes: &[u8]) {
         match self.events.last_mut() {
-            Some(Event::Received { conn: last, chunk: Chunk { place: Place::Copied(offset), len } })
-                if *last == conn && *offset as usize + *len as usize == self.copied.len() =>
-            {
+            Some(Event::Received {
+                conn: last,
+                chunk: Chunk { place: ChunkSource::Copied(offset), len },
+            }) if *last == conn && *offset as usize + *len as usize == self.copied.len() => {
                 *len += u32::try_from(bytes.len()).expect("a turn receives less than 4 GiB");
                 self.copied.extend_from_slice(bytes);
             }
@@ -285,23 +286,24 @@ impl Inbox {
     pub(crate) fn push_received_at_offset(&mut self, conn: ConnId, buffer: u16, offset: u16, len: u32) {
         assert!(len > 0, "an empty receive is an end, not a chunk");
         self.slab_used.push(buffer);
-        self.events.push(Event::Received { conn, chunk: Chunk { place: Place::Slab(buffer, offset), len } });
+        self.events
+            .push(Event::Received { conn, chunk: Chunk { place: ChunkSource::Slab(buffer, offset), len } });
     }
 
     /// For hosts: a message of a sibling core.
     pub fn push_message(&mut self, from: CoreId, message: Vec<u8>) {
-        let place = Place::Message(u32::try_from(self.messages.len()).expect("few messages per turn"));
+        let place = ChunkSource::Message(u32::try_from(self.messages.len()).expect("few messages per turn"));
         let len = u32::try_from(message.len()).expect("a message is below 4 GiB");
         self.messages.push(message);
         self.events.push(Event::Message { from, chunk: Chunk { place, len } });
     }
 
     /// For hosts: a chore is done.
-    pub fn push_chore_done(&mut self, ticket: u32, answer: Vec<u8>) {
-        let place = Place::Message(u32::try_from(self.messages.len()).expect("few messages per turn"));
+    pub fn push_blocking_job_done(&mut self, ticket: u32, answer: Vec<u8>) {
+        let place = ChunkSource::Message(u32::try_from(self.messages.len()).expect("few messages per turn"));
         let len = u32::try_from(answer.len()).expect("an answer is short");
         self.messages.push(answer);
-        self.events.push(Event::ChoreDone { ticket, chunk: Chunk { place, len } });
+        self.events.push(Event::BlockingJobDone { ticket, chunk: Chunk { place, len } });
     }
 
     /// For hosts: empties the inbox. The buffers of messages go to `message`, those of the slab to `buffer`.

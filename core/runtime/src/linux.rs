@@ -41,7 +41,7 @@ use dial::Dials;
 use disk::DiskOps;
 pub use error::RingError;
 use listener::{Accepted, Listener};
-pub use listener::{Arrival, Door, Doors, ListenError, Placing, Way, bind, listen};
+pub use listener::{Arrival, ListenError, ListenSocket, ListenSockets, Placing, Way, bind, listen};
 pub use net::LINGER_MS;
 use net::Net;
 use pinion_io::disk::{Disk, Driver, run_until};
@@ -51,7 +51,7 @@ use pinion_mesh::Mesh;
 use pinion_mesh::publish::{Published, Seen};
 use pinion_state::CoreId;
 
-use crate::budget::ledger::Lease;
+use crate::budget::memory_budget::Reservation;
 use pinion_config::{IoBackend, Live};
 use pinion_metrics::stalls::Stall;
 #[doc(hidden)]
@@ -134,7 +134,7 @@ pub struct Setup {
     /// Of it, what holds for connections is followed.
     pub live: Published<Live>,
     /// Memory for TLS.
-    pub tls_memory: Lease,
+    pub tls_memory: Reservation,
 }
 
 /// The host of one core. It is made on the core's own thread and stays there.
@@ -149,7 +149,7 @@ pub struct Host {
     handshake_due: Option<Mono>,
     listeners: Vec<Listener>,
     /// To be listened on once every core is ready.
-    closed: Doors,
+    closed: ListenSockets,
     mesh: Mesh,
     siblings: Arc<Siblings>,
     live: Seen<Live>,
@@ -303,13 +303,19 @@ impl Host {
     /// Runs the machine until it has finished. `ready` is called once, when it says that clients may come; they may when
     /// all cores have said so and the `sockets`, each of [`bind`], are listened on. Other nodes may come from the beginning: the
     /// machine may need them to be ready.
-    pub fn run(&mut self, machine: &mut impl Machine, sockets: Doors, ready: impl FnOnce()) -> Exit {
+    pub fn run(&mut self, machine: &mut impl Machine, sockets: ListenSockets, ready: impl FnOnce()) -> Exit {
         self.run_loop(machine, sockets, Box::new(ready))
     }
 
     /// Not generic, so that the loop gets the optimization level of this crate and not that of the caller.
-    fn run_loop(&mut self, machine: &mut dyn Machine, sockets: Doors, ready: Box<dyn FnOnce() + '_>) -> Exit {
-        let (of_clients, of_nodes) = sockets.into_iter().partition(|door| door.way.is_of_clients());
+    fn run_loop(
+        &mut self,
+        machine: &mut dyn Machine,
+        sockets: ListenSockets,
+        ready: Box<dyn FnOnce() + '_>,
+    ) -> Exit {
+        let (of_clients, of_nodes) =
+            sockets.into_iter().partition(|listen_socket| listen_socket.way.is_of_clients());
         self.closed = of_clients;
         self.start_listening(of_nodes);
         if let Some(ops) = &mut self.disk_ops {
@@ -358,10 +364,10 @@ impl Host {
         }
     }
 
-    fn start_listening(&mut self, doors: Doors) {
-        for door in doors {
+    fn start_listening(&mut self, listen_sockets: ListenSockets) {
+        for listen_socket in listen_sockets {
             let number = u32::try_from(self.listeners.len()).expect("a core has few sockets");
-            self.listeners.push(Listener::start(door, number, &mut self.ring));
+            self.listeners.push(Listener::start(listen_socket, number, &mut self.ring));
         }
     }
 
@@ -489,7 +495,7 @@ impl Host {
             return;
         }
         match way {
-            Way::Guest => {}
+            Way::RemoteRequester => {}
             Way::Dialed(ticket) => inbox.push(Event::Reached { ticket, conn: None }),
             Way::Plain | Way::Tls | Way::Unix(_) => self.siblings.gone(self.core),
         }
@@ -501,8 +507,8 @@ impl Host {
 
     fn take_news(&mut self) {
         if self.siblings.is_open() {
-            let doors = std::mem::take(&mut self.closed);
-            self.start_listening(doors);
+            let listen_sockets = std::mem::take(&mut self.closed);
+            self.start_listening(listen_sockets);
         }
         if self.siblings.is_stopping() && !std::mem::replace(&mut self.stop_seen, true) {
             for listener in &mut self.listeners {
@@ -511,7 +517,7 @@ impl Host {
             self.inbox.push(Event::Stop);
         }
         for (ticket, answer) in self.siblings.take_answers(self.core) {
-            self.inbox.push_chore_done(ticket, answer);
+            self.inbox.push_blocking_job_done(ticket, answer);
         }
         for arrival in self.siblings.take_handed(self.core) {
             self.open(arrival);
@@ -544,7 +550,9 @@ impl Host {
                 Action::ConnectByName(ticket, name, port) => {
                     self.dials.begin_by_name(ticket, name, port, &mut self.ring)
                 }
-                Action::Chore(ticket, chore) => self.siblings.ask(self.core, ticket, chore),
+                Action::BlockingJob(ticket, blocking_job) => {
+                    self.siblings.ask(self.core, ticket, blocking_job)
+                }
                 Action::StopNode => self.siblings.stop(),
             }
         }

@@ -12,7 +12,7 @@
 use std::net::SocketAddr;
 
 use pinion_io::Mono;
-use pinion_mesh::chore::Chore;
+use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::endpoint::{Endpoint, HostName};
 use pinion_state::CoreId;
 
@@ -54,8 +54,8 @@ pub enum Action {
     /// Resolve a name, then connect to this port as [`Action::Connect`] does. Requests with the same
     /// ticket and name that wait for one lookup get one answer.
     ConnectByName(u32, HostName, u16),
-    /// Carry out beside the cores; answered by [`Event::ChoreDone`](crate::Event::ChoreDone) with the same ticket.
-    Chore(u32, Chore),
+    /// Carry out beside the cores; answered by [`Event::BlockingJobDone`](crate::Event::BlockingJobDone) with the same ticket.
+    BlockingJob(u32, BlockingJob),
     /// Ask every core of the node to stop.
     StopNode,
 }
@@ -181,8 +181,8 @@ impl Outbox {
     }
 
     /// Has something carried out beside the cores, which may take long. Its answer names the ticket.
-    pub fn chore(&mut self, ticket: u32, chore: Chore) {
-        self.actions.push(Action::Chore(ticket, chore));
+    pub fn blocking_job(&mut self, ticket: u32, blocking_job: BlockingJob) {
+        self.actions.push(Action::BlockingJob(ticket, blocking_job));
     }
 
     /// Asks every core of the node to stop, this one included: [`Event::Stop`](crate::Event::Stop) follows.

@@ -128,7 +128,7 @@ fn clean(lua: &mut Lua<'_>, meter: &Meter, had_large_values: bool) -> Done {
 
 /// What a [`Run`] returns when it is resumed.
 #[derive(Debug)]
-pub enum Step<T> {
+pub enum Resumed<T> {
     Ask(Ask),
     Done(Result<T, Halt>),
 }
@@ -150,10 +150,10 @@ impl<T> Run<'_, T> {
     }
 
     /// Runs the script until it needs something. The first answer is ignored.
-    pub fn resume(&mut self, answer: Vec<u8>) -> Step<T> {
+    pub fn resume(&mut self, answer: Vec<u8>) -> Resumed<T> {
         let (result, state) = match self.coroutine.as_mut().expect("the script has not ended").resume(answer)
         {
-            CoroutineResult::Yield(ask) => return Step::Ask(ask),
+            CoroutineResult::Yield(ask) => return Resumed::Ask(ask),
             CoroutineResult::Return(end) => end,
         };
         let stack = self.coroutine.take().expect("it has just run").into_stack();
@@ -161,7 +161,7 @@ impl<T> Run<'_, T> {
         if idle.len() < IDLE_STATES_MAX {
             idle.push(Machine { state, stack });
         }
-        Step::Done(result)
+        Resumed::Done(result)
     }
 }
 

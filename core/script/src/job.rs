@@ -7,7 +7,7 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use pinion_cluster::coordinator::{Job, Preparation, Program, Run};
-use pinion_command::transaction::Step;
+use pinion_command::transaction::BlockCommand;
 use pinion_command::{Callee, NO_SCRIPT, ScriptAsk};
 use pinion_protocol::resp::{Encoder, OwnedRequest};
 use pinion_state::operation::{Operation, OperationBuf};
@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 
 use super::commands::Commands;
 use super::convert::{REPLY_BYTES_MAX, SHORT_REPLY_BYTES};
-use super::engine::{Ask, Halt, Lua, STEPS_MAX, Step as Progress};
+use super::engine::{Ask, Halt, Lua, Resumed as Progress, STEPS_MAX};
 use super::libraries::{Libraries, Library, sources_of_payload};
 use super::registry::{self, Ticket, Wanted};
 use super::source::{Digest, Failure, Flags, SOURCE_BYTES_MAX, Source, failure};
@@ -50,7 +50,7 @@ struct ScriptJob {
     /// An EXEC without steps, which checks the watched keys.
     watches: Option<OperationBuf>,
     /// Each step with what it will look up.
-    steps: SmallVec<[(Step, Option<Wanted>); 1]>,
+    steps: SmallVec<[(BlockCommand, Option<Wanted>); 1]>,
     ticket: Cell<Ticket>,
     /// Whether it may change the epoch of the registry.
     is_writer: bool,
@@ -68,7 +68,7 @@ pub fn job(
     link: &Link,
     caller: Caller,
     watches: Option<OperationBuf>,
-    steps: &mut dyn Iterator<Item = Step>,
+    steps: &mut dyn Iterator<Item = BlockCommand>,
 ) -> Job {
     let (mut declared, mut bytes, mut is_writer) = (Footprint::default(), 0, false);
     let mut declare = |declared: &mut Footprint, keyspace, operation: Operation<'_>| {
@@ -79,17 +79,17 @@ pub fn job(
     };
     watches.iter().for_each(|watches| declare(&mut declared, REDIS_KEYSPACE, watches.as_operation()));
     let mut script_bytes = 0;
-    let mut plan = |step: Step| {
+    let mut plan = |step: BlockCommand| {
         let mut wanted = None;
         match &step {
-            Step::Operation(keyspace, operation) => {
+            BlockCommand::Operation(keyspace, operation) => {
                 declare(&mut declared, *keyspace, operation.as_operation())
             }
-            Step::WholeDatabase { request, .. } => {
+            BlockCommand::WholeDatabase { request, .. } => {
                 script_bytes += request.bytes();
                 link.groups().iter().for_each(|&group| declared.add_group(group));
             }
-            Step::Script { ask, request, database } => {
+            BlockCommand::Script { ask, request, database } => {
                 script_bytes += request.bytes();
                 is_writer |= *ask == ScriptAsk::Flush || ask.changes_libraries();
                 if let (ScriptAsk::Run { callee, key_count, .. }, request) = (*ask, request.as_request()) {
@@ -171,19 +171,21 @@ impl ScriptJob {
         Part::Array(self.steps.len() as u32).put(&mut out);
         for (number, (step, wanted)) in (0..).zip(&self.steps) {
             let rest = self.steps[number as usize..].iter().map(|(step, _)| match step {
-                Step::Operation(keyspace, operation) => Some((*keyspace, operation.as_operation())),
+                BlockCommand::Operation(keyspace, operation) => Some((*keyspace, operation.as_operation())),
                 _ => None,
             });
             if let Some(fetch) = session.fetch_ahead(number as usize, rest) {
                 fetch.await?;
             }
             let database = match step {
-                Step::Operation(keyspace, operation) => {
+                BlockCommand::Operation(keyspace, operation) => {
                     out.extend(session.run(*keyspace, operation.as_operation()).await?);
                     check_reply(&out, session)?;
                     continue;
                 }
-                Step::Script { database, .. } | Step::WholeDatabase { database, .. } => *database,
+                BlockCommand::Script { database, .. } | BlockCommand::WholeDatabase { database, .. } => {
+                    *database
+                }
             };
             let commands = Commands {
                 scripts: &self.scripts,
@@ -252,14 +254,14 @@ impl Runner<'_> {
     }
 
     /// Returns the encoded reply.
-    async fn step(&mut self, step: &Step, wanted: Option<Wanted>) -> Result<Vec<u8>, Stop> {
+    async fn step(&mut self, step: &BlockCommand, wanted: Option<Wanted>) -> Result<Vec<u8>, Stop> {
         let (ask, request) = match step {
-            Step::Script { ask, request, .. } => (*ask, request),
-            Step::WholeDatabase { request, .. } => {
+            BlockCommand::Script { ask, request, .. } => (*ask, request),
+            BlockCommand::WholeDatabase { request, .. } => {
                 let reply = Box::pin(self.commands.run_queued(self.session, request.as_request())).await?;
                 return reply.ok_or_else(|| Stop::Ended(TOO_MANY_KEYS.into()));
             }
-            Step::Operation(..) => unreachable!("the session runs it"),
+            BlockCommand::Operation(..) => unreachable!("the session runs it"),
         };
         match ask {
             ScriptAsk::Run { callee: Callee::Function, is_read_only, key_count } => {

@@ -2,7 +2,7 @@
 
 use pinion_protocol::resp::{OwnedRequest, Protocol};
 
-use super::engine::{Ask, Engine, Halt, Run, Step};
+use super::engine::{Ask, Engine, Halt, Resumed, Run};
 use super::source::Source;
 use super::task::{Call, evaluate, invoke};
 
@@ -22,8 +22,8 @@ fn run(engine: &Engine, steps_max: u64, script: &str) -> (Result<String, Halt>, 
     let (mut run, mut pauses) = (start(engine, steps_max, script), 0);
     loop {
         match run.resume(b"+OK\r\n".to_vec()) {
-            Step::Ask(ask) => pauses += u64::from(matches!(ask, Ask::Pause)),
-            Step::Done(outcome) => return (outcome, pauses),
+            Resumed::Ask(ask) => pauses += u64::from(matches!(ask, Ask::Pause)),
+            Resumed::Done(outcome) => return (outcome, pauses),
         }
     }
 }
@@ -57,7 +57,7 @@ fn a_function_does_not_see_the_arguments_of_the_last_script() {
         String::from_utf8(invoke(lua, &library, b"f", call).unwrap()).unwrap()
     });
     let reply = loop {
-        if let Step::Done(reply) = run.resume(Vec::new()) {
+        if let Resumed::Done(reply) = run.resume(Vec::new()) {
             break reply.unwrap();
         }
     };
@@ -88,7 +88,7 @@ fn a_dropped_script_ends_and_returns_its_state() {
     let engine = Engine::default();
     for script in catchers("redis.pcall('ping') while true do end") {
         let mut run = start(&engine, u64::MAX, &script);
-        while !matches!(run.resume(Vec::new()), Step::Ask(Ask::Call { .. })) {}
+        while !matches!(run.resume(Vec::new()), Resumed::Ask(Ask::Call { .. })) {}
         drop(run);
         assert_eq!(reply(&engine, "return redis.call('ping')"), "+OK\r\n");
     }
@@ -262,7 +262,7 @@ fn a_call_tells_whether_its_reply_is_used() {
     ] {
         let mut run = start(&engine, STEPS, script);
         let is_used = loop {
-            if let Step::Ask(Ask::Call { is_used, .. }) = run.resume(Vec::new()) {
+            if let Resumed::Ask(Ask::Call { is_used, .. }) = run.resume(Vec::new()) {
                 break is_used;
             }
         };

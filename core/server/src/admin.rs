@@ -45,7 +45,7 @@ use pinion_cluster::routing::Cluster;
 use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::Access;
 use pinion_config::Live;
-use pinion_mesh::chore::Chore;
+use pinion_mesh::blocking_job::BlockingJob;
 use pinion_mesh::publish::Seen;
 use pinion_metrics::{Observer, TurnClock};
 use pinion_runtime::budget::Account;
@@ -67,7 +67,7 @@ pub struct Admin {
     /// This turn's questions to sibling cores: the core, the gathering, the subject and its details.
     questions: Vec<(u16, u32, Subject, Vec<u8>)>,
     /// This turn's blocking jobs, each with the gathering that awaits it.
-    chores: Vec<(u32, Chore)>,
+    blocking_jobs: Vec<(u32, BlockingJob)>,
     /// The questions [`Subject::Look`] that are unanswered: the core, the gathering and the part.
     looks: Vec<(CoreId, u32, u32)>,
     /// A reusable buffer for encoding a reply.
@@ -108,7 +108,7 @@ impl<O: Owner> Context<'_, O> {
             self.owner.set_cache_bytes_max(self.account.cache_bytes_max());
         }
         self.account.out_of_space =
-            self.owner.register().is_some_and(|register| register.is_short_of_space());
+            self.owner.cluster_view().is_some_and(|cluster_view| cluster_view.is_short_of_space());
         self.connections.follow_timeout(&self.live.clients);
     }
 

@@ -57,7 +57,7 @@ use pinion_io::Mono;
 use pinion_mesh::publish::Seen;
 use pinion_metrics::TurnClock;
 use pinion_runtime::ConnId;
-use pinion_runtime::budget::ledger::Budgets;
+use pinion_runtime::budget::memory_budget::Budgets;
 use pinion_state::{CoreId, Now};
 use portion::Portion;
 use router::ReplyRouter;

@@ -209,8 +209,11 @@ impl Context<'_> {
     /// before a subscription is confirmed.
     #[inline]
     pub fn follow_listeners(&mut self) {
-        let relays =
-            self.cluster.peering.as_ref().is_some_and(|it| it.links.tracking_guests().next().is_some());
+        let relays = self
+            .cluster
+            .peering
+            .as_ref()
+            .is_some_and(|it| it.links.tracking_remote_requesters().next().is_some());
         let listens = [!self.connections.subscriptions.is_empty(), self.has_trackers() || relays];
         if listens != self.bus.listens {
             self.publish_audience(listens);
@@ -311,14 +314,14 @@ impl Context<'_> {
     }
 
     fn take_packet(&mut self, from: Source, mut bytes: &[u8], outbox: &mut Outbox) {
-        use BusPeer::{Guest, Link};
+        use BusPeer::{Link, RemoteRequester};
         use Source::{Peer, Sibling};
         match (Packet::take(&mut bytes), from) {
             (Some(Packet::Ask { ticket, is_foreign, queries }), Sibling(core)) => {
                 self.answer_sibling(core, ticket, is_foreign, queries, outbox);
             }
-            (Some(Packet::Ask { ticket, queries, .. }), Peer(Guest(guest))) => {
-                self.relay(guest, ticket, queries, outbox);
+            (Some(Packet::Ask { ticket, queries, .. }), Peer(RemoteRequester(remote_requester))) => {
+                self.relay(remote_requester, ticket, queries, outbox);
             }
             (Some(Packet::Answer { ticket, results }), Sibling(_)) => self.take_answer(None, ticket, results),
             (Some(Packet::Answer { ticket, results }), Peer(Link(place))) => {
@@ -326,16 +329,18 @@ impl Context<'_> {
             }
             (Some(Packet::Changes { changes, .. }), Sibling(_)) => self.take_sibling_changes(changes),
             (Some(Packet::Changes { changes, .. }), Peer(Link(_))) => self.connections.invalidate(changes),
-            (Some(Packet::Track { is_on, flush }), Peer(Guest(guest))) => self.track_for(guest, is_on, flush),
-            (Some(Packet::Setting { classes, time_ms, node }), Peer(Guest(_))) => {
+            (Some(Packet::Track { is_on, flush }), Peer(RemoteRequester(remote_requester))) => {
+                self.track_for(remote_requester, is_on, flush)
+            }
+            (Some(Packet::Setting { classes, time_ms, node }), Peer(RemoteRequester(_))) => {
                 self.adopt_setting(classes, (time_ms, node));
             }
             (Some(Packet::Redirect { from, to, keys }), Sibling(_)) => {
                 self.take_redirect(from, to, keys, outbox)
             }
             (Some(Packet::Gone { from, to }), Sibling(_)) => self.connections.break_redirect(from, to),
-            (Some(Packet::Lease { sent, version }), Peer(Guest(guest))) => {
-                self.grant_lease(guest, sent, version, outbox);
+            (Some(Packet::Lease { sent, version }), Peer(RemoteRequester(remote_requester))) => {
+                self.grant_lease(remote_requester, sent, version, outbox);
             }
             (Some(Packet::Filter { sent, version, is_whole, difference }), Peer(Link(place))) => {
                 self.take_filter(place, Mono(sent), version, is_whole, difference);
@@ -346,7 +351,9 @@ impl Context<'_> {
             (Some(Packet::Announced { ticket }), Sibling(core)) => {
                 self.take_confirmation(core, ticket, outbox)
             }
-            (_, Peer(Guest(guest))) => self.links().into_iter().for_each(|links| links.turn_out(guest)),
+            (_, Peer(RemoteRequester(remote_requester))) => {
+                self.links().into_iter().for_each(|links| links.turn_out(remote_requester))
+            }
             (_, Peer(Link(place))) => self.links().into_iter().for_each(|links| links.give_up(place)),
             (_, Sibling(core)) => panic!("core {core} sent a malformed packet on the bus"),
         }
@@ -366,8 +373,8 @@ impl Context<'_> {
         outbox.message(core, message);
     }
 
-    fn send_to_guest(&mut self, guest: CoreId, packet: Packet<'_>) {
-        self.links().into_iter().for_each(|links| links.reply_bus(guest, &encoded(packet)));
+    fn send_to_remote_requester(&mut self, remote_requester: CoreId, packet: Packet<'_>) {
+        self.links().into_iter().for_each(|links| links.reply_bus(remote_requester, &encoded(packet)));
     }
 
     /// Sends a packet that is small and rare, so that it needs no room.

@@ -8,10 +8,10 @@ use pinion_cluster::routing::peers::Neighbours;
 use pinion_command::acl::{Seed, Users};
 use pinion_config::{DATABASES, DebugAccess, IoBackend, Live};
 use pinion_io::Mono;
-use pinion_lsm::Crew;
+use pinion_lsm::CompactionPool;
 use pinion_mesh::publish::Published;
 use pinion_metrics::vitals::Vitals;
-use pinion_runtime::budget::ledger::Budgets;
+use pinion_runtime::budget::memory_budget::Budgets;
 use pinion_runtime::budget::usage::Usage;
 use pinion_script::Busy;
 use pinion_state::{CoreId, NodeId};
@@ -45,7 +45,7 @@ pub struct Settings {
     /// What the cores hold together; the settings of all cores of a node are clones of one.
     pub usage: Usage,
     /// Lets idle cores compact for the others.
-    pub crew: Crew,
+    pub compaction_pool: CompactionPool,
     /// Who may use DEBUG.
     pub debug: DebugAccess,
     /// The number of databases that clients can SELECT.
@@ -96,7 +96,7 @@ impl Settings {
             memory_bytes_max: 0,
             buffer_bytes: 1 << 20,
             usage: Usage::default(),
-            crew: Crew::new(cores.into()),
+            compaction_pool: CompactionPool::new(cores.into()),
             debug: DebugAccess::No,
             databases: DATABASES,
             port: 6379,

@@ -78,7 +78,7 @@ use pinion_runtime::budget::Account;
 use pinion_runtime::{Inbox, Machine, Outbox};
 use pinion_script::Scripts;
 use pinion_shard::Groups;
-use pinion_shard::register::accounts::SharedAccounts;
+use pinion_shard::cluster_view::accounts::SharedAccounts;
 use pinion_state::members::Level;
 use pinion_state::transaction::Link;
 use pinion_state::{CoreId, Now};
@@ -157,7 +157,7 @@ impl Core<Groups> {
     #[must_use]
     pub fn over(settings: Rc<Settings>, groups: Groups, tasks: Tasks, ticks: Rc<dyn Ticks>) -> Self {
         let routes = Routes::of(groups.layout());
-        groups.engine().join(&settings.crew, settings.core.0.into());
+        groups.engine().join(&settings.compaction_pool, settings.core.0.into());
         Self::new(settings, routes, groups, tasks, ticks)
     }
 }
@@ -196,7 +196,10 @@ impl<O: Owner> Core<O> {
             neighbours,
             settings.objects.clone(),
         );
-        cluster.peering.iter_mut().for_each(|peering| peering.links.check_starts(owner.register().cloned()));
+        cluster
+            .peering
+            .iter_mut()
+            .for_each(|peering| peering.links.check_starts(owner.cluster_view().cloned()));
         let mut this = Self {
             coordinator: Coordinator::new(link),
             arrived_bytes: 0,
@@ -258,7 +261,7 @@ impl<O: Owner> Core<O> {
 
     /// Replaces the budgets for replies while the node is idle, for tests.
     #[doc(hidden)]
-    pub fn set_reply_budgets(&mut self, budgets: &pinion_runtime::budget::ledger::Budgets) {
+    pub fn set_reply_budgets(&mut self, budgets: &pinion_runtime::budget::memory_budget::Budgets) {
         self.connections.router.set_budgets(budgets);
     }
 
@@ -468,7 +471,8 @@ impl<O: Owner> Core<O> {
             0 => accounts.is_expected(),
             version => version > self.access.users.shared_version() || accounts.has_new_files(),
         };
-        if self.settings.core == CoreId(0) && self.owner.register().is_some_and(|it| is_behind(&it.accounts))
+        if self.settings.core == CoreId(0)
+            && self.owner.cluster_view().is_some_and(|it| is_behind(&it.accounts))
         {
             let ticket = self.random.u64(..);
             self.admin().install_shared_users(ticket);
@@ -476,7 +480,7 @@ impl<O: Owner> Core<O> {
         let version = self.access.users.shared_version();
         if self.admin.shared_users.enforced < version && !self.connections.has_revoked_waits() {
             self.admin.shared_users.enforced = version;
-            self.owner.register().inspect(|it| it.accounts.note_enforced(self.settings.core, version));
+            self.owner.cluster_view().inspect(|it| it.accounts.note_enforced(self.settings.core, version));
         }
         if self.admin.shared_users.has_pending() {
             let ticket = self.random.u64(..);

@@ -16,7 +16,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use pinion_io::Mono;
 use pinion_io::disk::Disk;
-use pinion_mesh::chore;
+use pinion_mesh::blocking_job;
 use pinion_metrics::stalls::Stall;
 use pinion_protocol::endpoint::{Endpoint, HostName};
 use pinion_runtime::{Action, ConnId, Event, Exit, Inbox, Machine, Outbox, ReceiveEnd};
@@ -270,7 +270,7 @@ impl<M: Machine> SimHost<M> {
 
     /// Another node connects to a core.
     pub fn let_in(&mut self, core: usize) -> ClientId {
-        self.open(core, |conn| Event::GuestCame { conn })
+        self.open(core, |conn| Event::RemoteRequesterCame { conn })
     }
 
     fn open(&mut self, core: usize, event: impl FnOnce(ConnId) -> Event) -> ClientId {
@@ -559,10 +559,10 @@ impl<M: Machine> SimHost<M> {
             }
             // A turn receives only one piece from each client anyway.
             Action::RationReceives(_) => {}
-            Action::Chore(ticket, _) => {
+            Action::BlockingJob(ticket, _) => {
                 // There are no files but those of the simulated disk.
                 let answer = Err("the simulator has no files".to_owned());
-                self.cores[core].inbox.push_chore_done(ticket, chore::write_answer(&answer));
+                self.cores[core].inbox.push_blocking_job_done(ticket, blocking_job::write_answer(&answer));
             }
             Action::Connect(ticket, address) => self.dials.push((core, ticket, address.into())),
             Action::ConnectByName(ticket, name, port) => {

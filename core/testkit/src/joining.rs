@@ -2,7 +2,7 @@
 //! ones.
 
 use pinion_io::Mono;
-use pinion_protocol::card::{Card, Change};
+use pinion_protocol::handshake::{Change, Handshake};
 use pinion_protocol::packet::{GREETING_BYTES_MAX, Kind, Packets, put};
 use pinion_state::limits::{MEMBERS_MAX, NODES_MAX};
 use pinion_state::{CATALOG_GROUP, Layout};
@@ -136,7 +136,7 @@ impl Cluster {
         let (id, belongs) = (self.members[at].options.id(), self.members[at].belongs);
         // Who is refused asks again: the one whose place it takes may seem to be there for a while.
         kind == Kind::Welcome
-            && Card::read(&body).expect("nobody damages it").members.contains(&id.0) == belongs
+            && Handshake::read(&body).expect("nobody damages it").members.contains(&id.0) == belongs
     }
 
     /// Tells a member what is wanted.
@@ -155,15 +155,15 @@ impl Cluster {
         let line = ClusterClient { node: to, start, client };
         let options = &self.members[at].options;
         let nodes = self.belonging().take(MEMBERS_MAX).map(address_of).collect();
-        let card = Card {
+        let handshake = Handshake {
             cluster: None,
             placement: Vec::new(),
             level: options.level.0,
             change: Some(change),
-            ..Card::of(&Layout::found(&wanted_of(options)), nodes, address_of(at))
+            ..Handshake::of(&Layout::found(&wanted_of(options)), nodes, address_of(at))
         };
         let mut hello = Vec::new();
-        put(&mut hello, Kind::Hello, |out| out.extend(card.to_bytes()));
+        put(&mut hello, Kind::Hello, |out| out.extend(handshake.to_bytes()));
         self.send(line, &hello);
         Some(line)
     }

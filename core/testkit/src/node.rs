@@ -16,16 +16,16 @@ use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
 use pinion_mesh::publish::Published;
 use pinion_metrics::board::{Board, Health};
-use pinion_protocol::card::{Card, PROTOCOL_OF_BUS};
 use pinion_protocol::endpoint::{Endpoint, HostName};
-use pinion_runtime::budget::ledger::{Budget, Transit};
+use pinion_protocol::handshake::{Handshake, PROTOCOL_OF_BUS};
+use pinion_runtime::budget::memory_budget::{Budget, Transit};
 use pinion_server::turn::reporter::Reporter;
 use pinion_server::turn::{Core, Settings};
-use pinion_shard::clock::Word;
+use pinion_shard::clock::TimestampAllocator;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_shard::directory::rehome::{RehomeError, rehome};
-use pinion_shard::register::Register;
 use pinion_shard::{Groups, OpenError, Setup};
-use pinion_state::layout::{self, Founding, LayoutError, Wanted};
+use pinion_state::layout::{self, Bootstrap, LayoutError, Wanted};
 use pinion_state::limits::PEERS_MAX;
 use pinion_state::members::Level;
 use pinion_state::placement::VoterSet;
@@ -232,7 +232,8 @@ type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
 
 fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> {
     let keys = options.key_ring.clone().map(|ring| Keys::simulated(ring, options.seed)).unwrap_or_default();
-    let (disk, ticks, word) = (Disk::new().with_keys(keys.clone()), SimTicks::new(), Arc::new(Word::new()));
+    let (disk, ticks, allocator) =
+        (Disk::new().with_keys(keys.clone()), SimTicks::new(), Arc::new(TimestampAllocator::new()));
     let layout =
         run_until(&disk, sim, None, layout_for(&disk, options)).map_err(|_| StartError::Stalled)??;
     let mut settings = Settings::new(CoreId(0), options.cores, layout.node);
@@ -263,23 +264,24 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
     });
     settings.neighbours = (!options.listed.is_empty()).then(|| {
         let nodes: Vec<SocketAddr> = options.listed.iter().copied().map(address_of).collect();
-        let mut card = Card::of(&layout, nodes, address_of(options.member.0));
+        let mut handshake = Handshake::of(&layout, nodes, address_of(options.member.0));
         if options.uses_names {
-            card.nodes.clear();
-            card.named_nodes =
+            handshake.nodes.clear();
+            handshake.named_nodes =
                 options.listed.iter().map(|&node| Endpoint::Name(name_of(node), PORT)).collect();
-            card.host_name = Some(name_of(options.member.0));
+            handshake.host_name = Some(name_of(options.member.0));
         }
         let client_host = settings.cluster.as_ref().and_then(|it| it.announced);
-        let card = Card { client_host, client_port: 6_379, level: options.level.0, ..card };
+        let handshake = Handshake { client_host, client_port: 6_379, level: options.level.0, ..handshake };
         // The program with level 0 has no bus.
-        let protocol = if options.level == Level(0) { PROTOCOL_OF_BUS - 1 } else { card.protocol };
-        let card = Card { protocol, ..card };
-        let neighbours = Neighbours::new(card).announcing(settings.cluster.as_ref().map(|it| &it.announce));
+        let protocol = if options.level == Level(0) { PROTOCOL_OF_BUS - 1 } else { handshake.protocol };
+        let handshake = Handshake { protocol, ..handshake };
+        let neighbours =
+            Neighbours::new(handshake).announcing(settings.cluster.as_ref().map(|it| &it.announce));
         // Values are shorter here, and shall travel in parts all the same.
         Neighbours { ahead_bytes_max: 16 << 10, ..neighbours }
     });
-    let register = Arc::new(Register::new(layout.first_members()));
+    let cluster_view = Arc::new(ClusterView::new(layout.first_members()));
     let mut cores = Vec::new();
     for core in (0..options.cores).map(CoreId) {
         let shared: Rc<dyn Ticks> = Rc::new(ticks.clone());
@@ -294,8 +296,8 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
             disk: own.clone(),
             spawner: spawner.clone(),
             engine: Engine::new(own, spawner, cache, options.rows.clone()),
-            word: word.clone(),
-            register: register.clone(),
+            allocator: allocator.clone(),
+            cluster_view: cluster_view.clone(),
             seed: options.seed ^ u64::from(core.0) << 32,
             options: options.shard.clone(),
         };
@@ -325,14 +327,14 @@ pub(super) fn name_of(node: usize) -> HostName {
 /// What a node is founded with.
 pub(super) fn wanted_of(options: &NodeOptions) -> Wanted {
     let founders = (0..options.member.1 as u64).map(|node| NodeId(node + 1)).collect();
-    let founding = Founding {
+    let bootstrap = Bootstrap {
         cluster: ClusterId(1),
         node: options.id(),
         founders,
         replication_factor: options.replication_factor,
         placement: options.placement.clone(),
     };
-    Wanted { cores: options.cores, groups: Some(options.groups), founding }
+    Wanted { cores: options.cores, groups: Some(options.groups), bootstrap }
 }
 
 async fn layout_for(disk: &Disk, options: &NodeOptions) -> Result<Layout, StartError> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pinion_shard::{Groups, Standing};
+use pinion_shard::{Groups, ReplicaHealth};
 use pinion_state::FIRST_DATA_GROUP;
 use pinion_state::catalog::Catalog;
 use pinion_wal::GroupId;
@@ -31,7 +31,7 @@ impl Cluster {
                 catalog.groups.get(&id.0).is_some_and(|record| {
                     // A node without a replica of the group owns nothing.
                     let Some(state) = core.machine(id).map(|machine| machine.state()) else {
-                        return core.standing(id) == Some(&Standing::Sound);
+                        return core.replica_health(id) == Some(&ReplicaHealth::Healthy);
                     };
                     state.owned().is_empty()
                         || (state.slots(), state.epoch()) == (record.slots.clone(), record.epoch)

@@ -4,13 +4,13 @@
 mod admin;
 mod cluster;
 mod console;
-mod doors;
 mod files;
 mod gateway_memory;
 mod gateways;
 mod host;
 mod latency;
 mod limits;
+mod listen_sockets;
 mod logs;
 mod memory;
 mod nodes;

@@ -9,7 +9,6 @@ mod latency;
 mod memory;
 mod node;
 mod overdraft;
-mod patience;
 mod pipelines;
 #[cfg(debug_assertions)]
 mod planted;
@@ -23,6 +22,7 @@ mod space;
 mod spikes;
 mod stages;
 mod storage;
+mod timeout;
 mod traffic;
 mod transactions;
 mod untaken;
@@ -34,10 +34,10 @@ use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::routing::route::Routes;
 use pinion_command::acl::Users;
 use pinion_io::task::Tasks;
-use pinion_runtime::budget::ledger::Budget;
+use pinion_runtime::budget::memory_budget::Budget;
 use pinion_server::turn::{Core, Settings};
 use pinion_server_testkit::{ClientId, SimHost, SimTicks, World};
-use pinion_state::layout::{Founding, Wanted};
+use pinion_state::layout::{Bootstrap, Wanted};
 use pinion_state::{ClusterId, CoreId, Layout, NodeId};
 pub use pinion_testkit::seeds::seed;
 
@@ -51,8 +51,8 @@ const MILLIS: u64 = 10_000;
 
 /// A node over groups in memory.
 pub fn memory_node(seed: u64, cores: u16, groups: u32, world: World, adjust: impl Fn(&mut Settings)) -> Host {
-    let founding = Founding::alone(ClusterId(1), NodeId(1));
-    let layout = Layout::found(&Wanted { cores, groups: Some(groups), founding });
+    let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
+    let layout = Layout::found(&Wanted { cores, groups: Some(groups), bootstrap });
     let ticks = SimTicks::new();
     let mut settings = Settings::new(CoreId(0), cores, NodeId(1));
     adjust(&mut settings);

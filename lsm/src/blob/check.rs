@@ -9,7 +9,7 @@ use super::BlobFile;
 use crate::engine::EngineShared;
 use crate::error::{Flaw, ReadError};
 use crate::format::corruption;
-use crate::table::Step;
+use crate::table::CheckProgress;
 use crate::table::envelope::{self, ENVELOPE_BYTES};
 use crate::tokens::{IoClass, Slack};
 
@@ -38,7 +38,7 @@ impl BlobCheck {
     ///
     /// # Errors
     /// When the disk fails: the next call tries the same piece again.
-    pub async fn go_on(&mut self, file: &BlobFile) -> Result<Step, ReadError> {
+    pub async fn go_on(&mut self, file: &BlobFile) -> Result<CheckProgress, ReadError> {
         let end = if self.closer { file.info.blob_bytes } else { file.info.file_bytes() };
         if self.at == end {
             return Ok(self.judge(file));
@@ -54,12 +54,12 @@ impl BlobCheck {
         match read {
             Ok(()) => {
                 self.at += len;
-                Ok(Step::Read(len))
+                Ok(CheckProgress::Read(len))
             }
             Err(error @ ReadError::Disk(_)) if !self.gives_up => Err(error),
             Err(cause) => {
                 file.note(self.at, len, cause);
-                Ok(Step::Over { misread: false })
+                Ok(CheckProgress::Over { misread: false })
             }
         }
     }
@@ -75,21 +75,21 @@ impl BlobCheck {
     }
 
     /// Everything was read.
-    fn judge(&mut self, file: &BlobFile) -> Step {
+    fn judge(&mut self, file: &BlobFile) -> CheckProgress {
         let (expected, found) = (file.info.file_hash, self.hash.digest());
         if self.closer {
             *self = Self { again: true, gives_up: self.gives_up, ..Self::new() };
         } else if found == expected {
             file.acquit();
-            return Step::Over { misread: self.again };
+            return CheckProgress::Over { misread: self.again };
         } else if self.again {
             // Behind the blobs, where nobody reads.
             file.note_unused(corruption(file.path(), 0, Flaw::Checksum, expected, found).into());
-            return Step::Over { misread: false };
+            return CheckProgress::Over { misread: false };
         } else {
             (self.closer, self.at) = (true, 0);
         }
-        Step::Read(0)
+        CheckProgress::Read(0)
     }
 }
 
@@ -97,7 +97,7 @@ impl BlobFile {
     /// Reads the whole file and compares it with its checksums. Somebody waits for that, so it waits for no tokens.
     pub async fn verify(&self, engine: &EngineShared, class: IoClass) -> Result<(), ReadError> {
         let mut check = BlobCheck::new();
-        while let Step::Read(bytes) = check.go_on(self).await? {
+        while let CheckProgress::Read(bytes) = check.go_on(self).await? {
             engine.take_tokens(class, bytes, || Slack::NONE).await;
             engine.spawner.pace().await;
         }

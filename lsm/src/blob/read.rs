@@ -17,7 +17,7 @@ use crate::format::{FileNumber, blob_path, corruption};
 use crate::ids::TreeId;
 use crate::metrics::{Cached, Reads};
 use crate::slab::{Piece, Slab};
-use crate::table::envelope::{self, Kind, Place};
+use crate::table::envelope::{self, EnvelopeAddress, Kind};
 use crate::table::{Bytes, Damage, Quarantine, ReadAhead, Reading};
 
 /// An open blob file. It stays open, and stays on the disk, as long as anyone holds it.
@@ -63,7 +63,7 @@ impl std::ops::Deref for Value {
 
 impl BlobRef {
     /// Verifies the envelope of a value, which stands at `place`.
-    pub fn open(self, envelope: &[u8], place: Place<'_>, slab: &Slab) -> Result<Value, ReadError> {
+    pub fn open(self, envelope: &[u8], place: EnvelopeAddress<'_>, slab: &Slab) -> Result<Value, ReadError> {
         let (piece, len, _) = envelope::open(envelope, Kind::Blob, place, slab)?;
         if len != self.value_bytes as usize {
             return Err(corruption(place.file, place.offset, Flaw::Length, self.value_bytes, len).into());
@@ -170,8 +170,8 @@ impl BlobFile {
         envelope::open(bytes, Kind::Blob, self.place(offset), self.cache.slab()).map(drop)
     }
 
-    fn place(&self, offset: u64) -> Place<'_> {
-        Place { file: &self.path, origin: self.info.origin, offset, key: self.info.key.data_key() }
+    fn place(&self, offset: u64) -> EnvelopeAddress<'_> {
+        EnvelopeAddress { file: &self.path, origin: self.info.origin, offset, key: self.info.key.data_key() }
     }
 
     /// Reads any range of the file.

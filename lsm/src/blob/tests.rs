@@ -10,7 +10,7 @@ use crate::manifest::Edit;
 use crate::options::Options;
 use crate::slab::Slab;
 use crate::table::TableInfo;
-use crate::table::envelope::{Compression, Place, falsify};
+use crate::table::envelope::{Compression, EnvelopeAddress, falsify};
 use crate::testing::{assert_golden, hex};
 
 const ORIGIN: Origin = Origin { tree: TreeId(16), number: FileNumber(7) };
@@ -42,7 +42,7 @@ fn values_come_back_from_their_place_only() {
     let slab = Slab::new();
     let open = |blob: BlobRef, offset: u64| {
         let start = usize::try_from(offset).unwrap();
-        let place = Place { file: "f", origin: ORIGIN, offset, key: None };
+        let place = EnvelopeAddress { file: "f", origin: ORIGIN, offset, key: None };
         blob.open(&bytes[start..][..blob.stored_bytes as usize], place, &slab).map(|value| value.to_vec())
     };
     for (blob, value) in refs.iter().zip(values) {
@@ -73,7 +73,7 @@ fn fuzzed_blobs_never_panic() {
         }
         let start = bytes.len().min(usize::try_from(blob.offset).unwrap_or(usize::MAX));
         let end = bytes.len().min(start + blob.stored_bytes as usize);
-        let place = Place { file: "f", origin: ORIGIN, offset: blob.offset, key: None };
+        let place = EnvelopeAddress { file: "f", origin: ORIGIN, offset: blob.offset, key: None };
         match blob.open(&bytes[start..end], place, &slab) {
             Ok(value) => assert_eq!(value.len(), blob.value_bytes as usize),
             Err(_) => refused += 1,

@@ -28,8 +28,8 @@ use pinion_io::crypto::{FileKey, WrappedKey};
 use pinion_wal::{LogIndex, Term};
 
 use crate::blob::{BlobInfo, Share};
-use crate::boundary::Boundary;
 use crate::error::{Flaw, OpenError};
+use crate::flush_point::FlushPoint;
 use crate::format::{CREATOR_VERSION, FORMAT_VERSION, FileNumber, Origin, Put, Take, corruption};
 use crate::ids::{Timestamp, TreeId};
 use crate::table::TableInfo;
@@ -38,7 +38,7 @@ const MUST_KNOW: u8 = 1;
 
 const TREE: u8 = 1;
 const NEXT_NUMBER: u8 = 2;
-const BOUNDARY: u8 = 3;
+const FLUSH_POINT: u8 = 3;
 const TABLE_ADDED: u8 = 4;
 const TABLE_REMOVED: u8 = 5;
 const BLOBS_ADDED: u8 = 6;
@@ -57,7 +57,7 @@ pub(crate) struct Edit {
     /// In the first edit of a file.
     pub tree: Option<TreeId>,
     pub next_number: Option<FileNumber>,
-    pub boundary: Option<Boundary>,
+    pub flush_point: Option<FlushPoint>,
     /// Tables with their levels.
     pub added: Vec<(usize, TableInfo)>,
     pub removed: Vec<FileNumber>,
@@ -76,12 +76,12 @@ impl Edit {
         if let Some(number) = self.next_number {
             put_field(&mut out, NEXT_NUMBER, &number.0.to_le_bytes());
         }
-        if let Some(boundary) = &self.boundary {
+        if let Some(flush_point) = &self.flush_point {
             let mut field = Vec::new();
-            field.put_u64(boundary.index.0);
-            field.put_u64(boundary.term.0);
-            field.put(&boundary.state);
-            put_field(&mut out, BOUNDARY, &field);
+            field.put_u64(flush_point.index.0);
+            field.put_u64(flush_point.term.0);
+            field.put(&flush_point.state);
+            put_field(&mut out, FLUSH_POINT, &field);
         }
         for (level, table) in &self.added {
             let is_plain = table.is_plain();
@@ -153,9 +153,9 @@ impl Edit {
                 take.u32().and_then(|_creator| take.u32()).map(|tree| self.tree = Some(TreeId(tree)))
             }
             NEXT_NUMBER => take.u64().map(|number| self.next_number = Some(FileNumber(number))),
-            BOUNDARY => (|| {
+            FLUSH_POINT => (|| {
                 let (index, term) = (LogIndex(take.u64()?), Term(take.u64()?));
-                self.boundary = Some(Boundary { index, term, state: Bytes::copy_from_slice(take.rest) });
+                self.flush_point = Some(FlushPoint { index, term, state: Bytes::copy_from_slice(take.rest) });
                 take.rest = &[];
                 Some(())
             })(),
@@ -292,7 +292,7 @@ mod tests {
         Edit {
             tree: Some(TreeId(16)),
             next_number: Some(FileNumber(9)),
-            boundary: Some(Boundary {
+            flush_point: Some(FlushPoint {
                 index: LogIndex(42),
                 term: Term(3),
                 state: Bytes::from_static(b"state"),

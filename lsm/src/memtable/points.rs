@@ -32,7 +32,7 @@ struct Segment {
 
 /// Where a key was found.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct KeyLocation {
     segment: usize,
     slot: usize,
 }
@@ -55,7 +55,7 @@ impl Points {
 
     /// The newest version of the key with this hash for which `same` holds. That also learns whether an entry is long.
     #[inline(always)]
-    pub fn find(&self, hash: u64, mut same: impl FnMut(Ref, bool) -> bool) -> Option<(Place, Ref)> {
+    pub fn find(&self, hash: u64, mut same: impl FnMut(Ref, bool) -> bool) -> Option<(KeyLocation, Ref)> {
         let tag = tag_of(hash);
         let segment = self.segment_of(tag)?;
         let slots = self.segments[segment].slots.words();
@@ -68,14 +68,14 @@ impl Points {
             }
             let at = Ref(word as u32);
             if tag_of(word) == tag && same(at, (word >> 32) as u32 & LONG != 0) {
-                return Some((Place { segment, slot }, at));
+                return Some((KeyLocation { segment, slot }, at));
             }
             slot = (slot + 1) & mask;
         }
     }
 
     /// Points a found key to a newer version.
-    pub fn replace(&mut self, place: Place, at: Ref, is_long: bool) {
+    pub fn replace(&mut self, place: KeyLocation, at: Ref, is_long: bool) {
         let word = &mut self.segments[place.segment].slots.words_mut()[place.slot];
         *word = u64::from(tag_of(*word) | if is_long { LONG } else { 0 }) << 32 | u64::from(at.0);
     }

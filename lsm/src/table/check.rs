@@ -42,7 +42,7 @@ struct Blocks {
 
 /// How far a check has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum CheckProgress {
     /// So many bytes were read, and there may be more.
     Read(u64),
     /// The table is checked. `misread`: it did not fit at first, and is not damaged.
@@ -58,7 +58,7 @@ impl Check {
     ///
     /// # Errors
     /// When the disk fails: the next call tries the same piece again.
-    pub async fn go_on(&mut self, table: &Rc<Table>) -> Result<Step, ReadError> {
+    pub async fn go_on(&mut self, table: &Rc<Table>) -> Result<CheckProgress, ReadError> {
         if self.blocks.is_some() {
             return self.read_blocks(table).await;
         }
@@ -70,7 +70,7 @@ impl Check {
             Ok(bytes) => {
                 self.hash.update(&bytes);
                 self.at += len;
-                Ok(Step::Read(len))
+                Ok(CheckProgress::Read(len))
             }
             Err(error) if !self.gives_up => Err(error),
             Err(_) => self.look_closer(table).await,
@@ -78,38 +78,38 @@ impl Check {
     }
 
     /// The file was read to its footer.
-    async fn judge(&mut self, table: &Rc<Table>) -> Result<Step, ReadError> {
+    async fn judge(&mut self, table: &Rc<Table>) -> Result<CheckProgress, ReadError> {
         let (expected, found) = (table.info.file_hash, self.hash.digest());
         let fits = found == expected || planted::is("scrub-without-comparison");
         if fits && table.footer().await.is_ok() {
             table.acquit();
-            return Ok(Step::Over { misread: self.again });
+            return Ok(CheckProgress::Over { misread: self.again });
         }
         if found != expected && self.again {
             // Behind the blocks, where nobody reads.
             let cause = corruption(table.path(), 0, Flaw::Checksum, expected, found).into();
             table.note(Damage { bytes: 0, keys: None, ..table.damage(None, 0, cause) });
-            return Ok(Step::Over { misread: false });
+            return Ok(CheckProgress::Over { misread: false });
         }
         self.look_closer(table).await
     }
 
     /// Goes on block by block. Without footer and directory no row of the table is found.
-    async fn look_closer(&mut self, table: &Rc<Table>) -> Result<Step, ReadError> {
+    async fn look_closer(&mut self, table: &Rc<Table>) -> Result<CheckProgress, ReadError> {
         match table.load_directory().await {
             Ok(_) => {
                 self.blocks = Some(Box::default());
-                Ok(Step::Read(0))
+                Ok(CheckProgress::Read(0))
             }
             Err(error @ ReadError::Disk(_)) if !self.gives_up => Err(error),
             Err(cause) => {
                 table.note(table.damage(None, table.footer_at(), cause));
-                Ok(Step::Over { misread: false })
+                Ok(CheckProgress::Over { misread: false })
             }
         }
     }
 
-    async fn read_blocks(&mut self, table: &Rc<Table>) -> Result<Step, ReadError> {
+    async fn read_blocks(&mut self, table: &Rc<Table>) -> Result<CheckProgress, ReadError> {
         let blocks = self.blocks.as_mut().expect("the caller has seen them");
         let (partitions, mut read) = (&table.directory().await?.partitions, 0);
         while let Some(partition) = partitions.get(blocks.partition).filter(|_| read < PIECE_BYTES) {
@@ -117,11 +117,11 @@ impl Check {
         }
         if read == 0 {
             if blocks.damaged > 0 {
-                return Ok(Step::Over { misread: false });
+                return Ok(CheckProgress::Over { misread: false });
             }
             *self = Self { again: true, gives_up: self.gives_up, ..Self::new() };
         }
-        Ok(Step::Read(read))
+        Ok(CheckProgress::Read(read))
     }
 }
 
@@ -158,7 +158,7 @@ impl Table {
     /// Reads the whole file and compares it with its checksums. Somebody waits for that, so it waits for no tokens.
     pub async fn verify(self: &Rc<Self>, engine: &EngineShared, class: IoClass) -> Result<(), ReadError> {
         let mut check = Check::new();
-        while let Step::Read(bytes) = check.go_on(self).await? {
+        while let CheckProgress::Read(bytes) = check.go_on(self).await? {
             engine.take_tokens(class, bytes, || Slack::NONE).await;
             engine.spawner.pace().await;
         }

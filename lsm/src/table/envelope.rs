@@ -70,7 +70,7 @@ pub(crate) struct Scratch {
 
 /// Where the bytes of an envelope are.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct EnvelopeAddress<'a> {
     pub file: &'a str,
     pub origin: Origin,
     pub offset: u64,
@@ -120,7 +120,7 @@ fn associated(origin: Origin, head: &[u8]) -> [u8; 32] {
 
 /// The plaintext payload of a whole envelope in an encrypted file.
 #[inline(never)]
-fn decrypt(envelope: &[u8], key: &DataKey, place: Place<'_>) -> Result<Vec<u8>, ReadError> {
+fn decrypt(envelope: &[u8], key: &DataKey, place: EnvelopeAddress<'_>) -> Result<Vec<u8>, ReadError> {
     let (head, mut bytes) = (&envelope[4..ENVELOPE_BYTES], envelope[ENVELOPE_BYTES..].to_vec());
     let opened = key.open(nonce(place.offset), &associated(place.origin, head), &mut bytes);
     let len =
@@ -176,7 +176,7 @@ pub(crate) fn stored_bytes(head: &[u8]) -> u64 {
 pub(crate) fn open(
     bytes: &[u8],
     kind: Kind,
-    place: Place<'_>,
+    place: EnvelopeAddress<'_>,
     slab: &Slab,
 ) -> Result<(Piece, usize, usize), ReadError> {
     let packed = verify(bytes, kind, place)?;
@@ -192,7 +192,7 @@ pub(crate) struct Packed<'a> {
     /// Bytes of the raw block, and of the envelope.
     pub raw: usize,
     total: usize,
-    place: Place<'a>,
+    place: EnvelopeAddress<'a>,
 }
 
 impl Packed<'_> {
@@ -222,7 +222,7 @@ impl Packed<'_> {
             }
         };
         if done != Some(len) {
-            let Place { file, offset, .. } = self.place;
+            let EnvelopeAddress { file, offset, .. } = self.place;
             return Err(corruption(file, offset, Flaw::Length, len, done.unwrap_or(0)).into());
         }
         Ok(())
@@ -230,8 +230,12 @@ impl Packed<'_> {
 }
 
 /// Verifies all of the envelope at the front of `bytes`.
-pub(crate) fn verify<'a>(bytes: &'a [u8], kind: Kind, place: Place<'a>) -> Result<Packed<'a>, ReadError> {
-    let Place { file, origin, offset, key } = place;
+pub(crate) fn verify<'a>(
+    bytes: &'a [u8],
+    kind: Kind,
+    place: EnvelopeAddress<'a>,
+) -> Result<Packed<'a>, ReadError> {
+    let EnvelopeAddress { file, origin, offset, key } = place;
     let short = || corruption(file, offset, Flaw::Length, ENVELOPE_BYTES, bytes.len());
     let mut take = Take::new(bytes);
     let crc = take.u32().ok_or_else(short)?;

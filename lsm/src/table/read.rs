@@ -9,7 +9,7 @@ use pinion_io::task::yield_now;
 
 use super::block::{Block, Found, RowSet, compare};
 use super::damage::Quarantine;
-use super::envelope::{self, ENVELOPE_BYTES, Kind, Place};
+use super::envelope::{self, ENVELOPE_BYTES, EnvelopeAddress, Kind};
 use super::filter::Filter;
 use super::footer::{FOOTER_BYTES, Footer};
 use super::index::{Handle, Parsing};
@@ -553,8 +553,13 @@ impl Table {
         cause
     }
 
-    fn place(&self, offset: u64) -> Place<'_> {
-        Place { file: &self.file.path, origin: self.info.origin, offset, key: self.info.key.data_key() }
+    fn place(&self, offset: u64) -> EnvelopeAddress<'_> {
+        EnvelopeAddress {
+            file: &self.file.path,
+            origin: self.info.origin,
+            offset,
+            key: self.info.key.data_key(),
+        }
     }
 
     fn open_envelope(&self, bytes: &[u8], offset: u64, kind: Kind) -> Result<(Piece, usize), ReadError> {

@@ -9,15 +9,15 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::TableInfo;
 use super::block::Block;
-use super::envelope::{self, Kind, Place};
+use super::envelope::{self, EnvelopeAddress, Kind};
 use super::filter::Filter;
 use super::footer::{FOOTER_BYTES, Footer};
 use super::index::{Handle, Index};
 use super::partition::Extent;
 use crate::blob::{BlobInfo, BlobRef, garbage};
-use crate::boundary::Boundary;
 use crate::cell::{Cell, Stored};
 use crate::error::{Flaw, OpenError, ReadError};
+use crate::flush_point::FlushPoint;
 use crate::format::{
     FileNumber, Origin, blob_path, corruption, manifest_name, manifest_path, number_of_name, table_name,
     table_path, tree_dir, tree_of_dir,
@@ -57,7 +57,7 @@ pub struct Described {
     /// Whether the write of its last edit was cut short.
     pub torn: bool,
     /// How far the tables reach in the log.
-    pub boundary: Boundary,
+    pub flush_point: FlushPoint,
     /// No file has this number or a higher one.
     pub next_number: u64,
     /// The tables, by number.
@@ -157,7 +157,7 @@ pub fn describe_with_keys(
         manifest: manifest_path(tree, number),
         edits,
         torn,
-        boundary: state.boundary,
+        flush_point: state.flush_point,
         next_number: state.next_number,
         blobs: state.blobs.values().cloned().map(blobs).collect(),
         tables: state.tables.values().cloned().map(table).collect(),
@@ -224,7 +224,7 @@ impl BlobPlace {
 
     fn open(&self, bytes: &[u8], key: Option<&DataKey>) -> Result<Vec<u8>, ReadError> {
         let (path, blob) = (self.file(), self.blob);
-        let place = Place { file: &path, origin: self.origin, offset: blob.offset, key };
+        let place = EnvelopeAddress { file: &path, origin: self.origin, offset: blob.offset, key };
         let handle = Handle { offset: blob.offset, bytes: blob.stored_bytes };
         blob.open(bytes_at(&path, bytes, handle)?, place, &Slab::new()).map(|value| value.to_vec())
     }
@@ -338,7 +338,8 @@ impl File<'_> {
 
     fn part(&self, handle: Handle, kind: Kind) -> Result<(Piece, usize), ReadError> {
         let bytes = bytes_at(&self.path, self.bytes, handle)?;
-        let place = Place { file: &self.path, origin: self.origin, offset: handle.offset, key: self.key };
+        let place =
+            EnvelopeAddress { file: &self.path, origin: self.origin, offset: handle.offset, key: self.key };
         let (piece, len, _) = envelope::open(bytes, kind, place, &self.slab)?;
         Ok((piece, len))
     }

@@ -5,7 +5,7 @@ use pinion_io::disk::{Access, AlignedBuf, Disk, block_on};
 use pinion_testkit::disk::{Faults, SimDisk};
 
 use super::block::{Block, BlockBuilder, Found};
-use super::envelope::{Compression, Kind, Place};
+use super::envelope::{Compression, EnvelopeAddress, Kind};
 use super::index::{Handle, IndexBuilder, Parsing};
 use super::partition::Extent;
 use super::*;
@@ -99,9 +99,12 @@ fn a_skimmed_block_answers_as_the_whole_one_for_half_of_its_bytes() {
             0,
         );
         assert_eq!(sealed[13], compression as u8);
-        let packed =
-            envelope::verify(&sealed, Kind::Data, Place { file: "f", origin: ORIGIN, offset: 0, key: None })
-                .unwrap();
+        let packed = envelope::verify(
+            &sealed,
+            Kind::Data,
+            EnvelopeAddress { file: "f", origin: ORIGIN, offset: 0, key: None },
+        )
+        .unwrap();
         let unpack = |front: &mut [u8]| {
             unpacked.update(|bytes| bytes + front.len());
             packed.unpack(front).ok()
@@ -193,7 +196,7 @@ fn compressed_blocks_of_earlier_programs_are_read() {
     for (compression, golden) in [(Compression::Lz4, LZ4), (Compression::Zstd, ZSTD)] {
         let byte = |at| u8::from_str_radix(&golden[at..at + 2], 16).unwrap();
         let bytes: Vec<u8> = (0..golden.len()).step_by(2).map(byte).collect();
-        let place = Place { file: "f", origin: ORIGIN, offset: 0, key: None };
+        let place = EnvelopeAddress { file: "f", origin: ORIGIN, offset: 0, key: None };
         let (piece, len, _) = envelope::open(&bytes, Kind::Data, place, &Slab::new()).unwrap();
         assert_eq!((&piece[..len], bytes[13]), (&raw[..], compression as u8));
     }
@@ -228,7 +231,7 @@ fn envelopes_come_back_under_every_compression_and_only_at_their_place() {
         );
         assert_eq!(out.len() < raw.len(), compression != Compression::None);
         let open = |bytes: &[u8], kind, origin, offset| {
-            envelope::open(bytes, kind, Place { file: "f", origin, offset, key: None }, &slab)
+            envelope::open(bytes, kind, EnvelopeAddress { file: "f", origin, offset, key: None }, &slab)
         };
         let (piece, len, total) = open(&out, Kind::Data, ORIGIN, 4096).unwrap();
         assert_eq!((&piece[..len], total), (&raw[..], out.len()));
@@ -398,7 +401,7 @@ fn a_damaged_filter_costs_the_rows_of_its_partition_and_no_others() {
     let lost = |table: &Table| table.damages().into_iter().map(|damage| damage.keys).collect::<Vec<_>>();
     with_table(&bytes, info, async |table| {
         let mut check = Check::new();
-        while let Step::Read(_) = check.go_on(&table).await.unwrap() {}
+        while let CheckProgress::Read(_) = check.go_on(&table).await.unwrap() {}
         assert_eq!(lost(&table), [Some((min.clone(), max.clone()))]);
         for key in (0..20).map(|number| format!("key-{number:04}").into_bytes()) {
             let found = table.get(&key, hash_of(&key), Timestamp::MAX, |at, _| at).await;
@@ -427,7 +430,11 @@ fn a_modified_or_moved_encrypted_block_with_a_correct_checksum_is_damage() {
     let open = |mut bytes: Vec<u8>, origin, offset| {
         let crc = crate::format::checksum(origin, offset, &[&bytes[4..]]);
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
-        match envelope::verify(&bytes, Kind::Data, Place { file: "f", origin, offset, key: Some(&key) }) {
+        match envelope::verify(
+            &bytes,
+            Kind::Data,
+            EnvelopeAddress { file: "f", origin, offset, key: Some(&key) },
+        ) {
             Err(ReadError::Corruption(damage)) => Some(damage.what),
             other => other.map(|_| None).unwrap(),
         }

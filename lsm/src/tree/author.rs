@@ -25,10 +25,10 @@ impl Author<'_> {
         self.engine.take_tokens(class, bytes as u64, || self.slack()).await;
     }
 
-    /// Whether [tact](crate::tact) is called for; then it has waited until a piece may be written.
+    /// Whether [tact](crate::write_pacing) is called for; then it has waited until a piece may be written.
     pub async fn take_tactful_turn(self) -> bool {
         let engine = self.engine;
-        let turn = engine.member().tact().take_turn(engine.timer.now(), engine.backlog());
+        let turn = engine.member().write_pacing().take_turn(engine.timer.now(), engine.backlog());
         if let Some(at) = turn {
             engine.timer.sleep_until(at).await;
         }

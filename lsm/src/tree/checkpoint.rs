@@ -12,8 +12,8 @@ use pinion_io::disk::{Cause, Disk, DiskError};
 
 use super::jobs::Backoff;
 use super::{Tree, TreeShared};
-use crate::boundary::Boundary;
 use crate::error::{CheckpointError, OpenError, Poison};
+use crate::flush_point::FlushPoint;
 use crate::format::tree_dir;
 use crate::ids::TreeId;
 use crate::manifest::{CreateError, Manifest};
@@ -41,7 +41,7 @@ impl Tree {
     ///
     /// # Panics
     /// When `dir` leaves the data directory.
-    pub async fn checkpoint(&self, dir: &str) -> Result<Boundary, CheckpointError> {
+    pub async fn checkpoint(&self, dir: &str) -> Result<FlushPoint, CheckpointError> {
         let shared = &self.shared;
         let _inside = shared.checkpointing.enter().await;
         let disk = shared.disk_for_checkpoints()?;
@@ -54,9 +54,9 @@ impl Tree {
         if made.is_err() && !shared.engine.is_poisoned() {
             drop(remove_all(disk, &unfinished).await);
         }
-        let boundary = made?;
+        let flush_point = made?;
         shared.sync_both(parent).await?;
-        Ok(boundary)
+        Ok(flush_point)
     }
 
     /// Removes the checkpoint `dir` of this tree. Once this has returned, it does not come back.
@@ -93,20 +93,20 @@ impl TreeShared {
     }
 
     /// Makes the checkpoint `dir`, under the name `unfinished` at first. Its last name is not durable yet.
-    async fn make(&self, unfinished: &str, dir: &str) -> Result<Boundary, CheckpointError> {
+    async fn make(&self, unfinished: &str, dir: &str) -> Result<FlushPoint, CheckpointError> {
         let disk = &self.engine.disk;
         remove_all(disk, unfinished).await?;
-        let (boundary, keys) = self.fill(unfinished).await?;
+        let (flush_point, keys) = self.fill(unfinished).await?;
         // Its name is durable before it changes: no crash leaves the checkpoint under both.
         self.sync_names("").await?;
         disk.rename(unfinished, dir).await?;
         self.engine.keys.hold_directory(dir, keys);
-        Ok(boundary)
+        Ok(flush_point)
     }
 
     /// Makes the directory `dir`, with the tree in it as its manifest has it now, all of it durable except its name.
     /// Returns its boundary and its keys.
-    async fn fill(&self, dir: &str) -> Result<(Boundary, Vec<FileKey>), CheckpointError> {
+    async fn fill(&self, dir: &str) -> Result<(FlushPoint, Vec<FileKey>), CheckpointError> {
         let disk = &self.engine.disk;
         // Whoever holds the version keeps the names of its tables, which are linked here.
         let (version, mut state) = (self.version.borrow().clone(), self.state.borrow().clone());
@@ -137,7 +137,7 @@ impl TreeShared {
         if !pinion_io::planted::is("checkpoint-directory-sync-lost") {
             disk.sync_dir(dir).await?;
         }
-        Ok((state.boundary, keys))
+        Ok((state.flush_point, keys))
     }
 
     /// Makes a rename between `parent` and the data directory durable.

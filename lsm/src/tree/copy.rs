@@ -10,8 +10,8 @@ use pinion_io::disk::{BLOCK_BYTES, Disk};
 
 use super::Tree;
 use super::checkpoint::unreadable;
-use crate::boundary::Boundary;
 use crate::error::{CheckpointError, OpenError};
+use crate::flush_point::FlushPoint;
 use crate::format::{FileNumber, blob_path, manifest_path, table_path, tree_dir};
 use crate::ids::TreeId;
 use crate::manifest::{CURRENT, MANIFEST_BYTES_MAX, Manifest};
@@ -58,8 +58,8 @@ pub fn directories(dir: &str, tree: TreeId) -> [String; 2] {
 ///
 /// # Errors
 /// When the manifest is not there, or cannot be read.
-pub async fn boundary(disk: &Disk, tree: TreeId) -> Result<Boundary, OpenError> {
-    Ok(Manifest::load(disk, tree).await?.state.boundary)
+pub async fn flush_point(disk: &Disk, tree: TreeId) -> Result<FlushPoint, OpenError> {
+    Ok(Manifest::load(disk, tree).await?.state.flush_point)
 }
 
 /// Keeps the keys of a checkpoint from an earlier process in use, until [`remove_all`](crate::remove_all) removes it.

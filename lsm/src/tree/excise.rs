@@ -14,7 +14,7 @@
 use std::rc::Rc;
 
 use super::{KeyRange, Tree, TreeShared};
-use crate::boundary::Boundary;
+use crate::flush_point::FlushPoint;
 use crate::format::FileNumber;
 use crate::table::{Table, TableInfo};
 use crate::version::Version;
@@ -102,23 +102,23 @@ impl Span {
 }
 
 impl Tree {
-    /// Takes every key of `range` out of the tree, with all of its versions, and seals the active memtable at `boundary` as
+    /// Takes every key of `range` out of the tree, with all of its versions, and seals the active memtable at `flush_point` as
     /// [`Tree::seal`] does. Keys may be put there again at once.
     ///
     /// Reads that begin after the call do not find what was there, at any timestamp; those that began before see what they
-    /// saw. It is durable once [`Tree::flushed`] has reached `boundary`: until then a replay of the log has to
+    /// saw. It is durable once [`Tree::flushed`] has reached `flush_point`: until then a replay of the log has to
     /// call it again, at the same entry. Its cost depends on the number of tables, not on what they hold.
     ///
     /// # Panics
-    /// When `boundary` does not lie behind the previous one: a replay would leave the entry out.
-    pub fn excise(&self, range: KeyRange<'_>, boundary: Boundary) {
-        self.excise_all(&[range], boundary);
+    /// When `flush_point` does not lie behind the previous one: a replay would leave the entry out.
+    pub fn excise(&self, range: KeyRange<'_>, flush_point: FlushPoint) {
+        self.excise_all(&[range], flush_point);
     }
 
     /// Like [`Tree::excise`], for several ranges that do not overlap.
-    pub fn excise_all(&self, ranges: &[KeyRange<'_>], boundary: Boundary) {
+    pub fn excise_all(&self, ranges: &[KeyRange<'_>], flush_point: FlushPoint) {
         let spans = ranges.iter().copied().map(Span::new).collect();
-        self.replace(Excision::new(spans, Version::new([])), boundary);
+        self.replace(Excision::new(spans, Version::new([])), flush_point);
     }
 
     /// The bytes of the tables that are only a part of their file. Each counts with the whole file,
@@ -130,10 +130,10 @@ impl Tree {
         parts.map(|info| info.bytes + info.blob_bytes()).sum()
     }
 
-    pub(super) fn replace(&self, excision: Excision, boundary: Boundary) {
-        let previous = self.shared.sealed_boundary();
-        assert!(boundary.index > previous, "excised at {}, sealed at {previous}", boundary.index);
-        self.seal_without((!excision.spans.is_empty()).then(|| Rc::new(excision)), boundary);
+    pub(super) fn replace(&self, excision: Excision, flush_point: FlushPoint) {
+        let previous = self.shared.sealed_flush_point();
+        assert!(flush_point.index > previous, "excised at {}, sealed at {previous}", flush_point.index);
+        self.seal_without((!excision.spans.is_empty()).then(|| Rc::new(excision)), flush_point);
     }
 }
 

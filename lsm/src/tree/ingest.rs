@@ -19,8 +19,8 @@ use super::excise::{Excision, Span};
 use super::open::open_tables;
 use super::{KeyRange, Tree, TreeShared};
 use crate::blob::{BlobFile, BlobInfo, Share};
-use crate::boundary::Boundary;
 use crate::error::{CheckpointError, OpenError};
+use crate::flush_point::FlushPoint;
 use crate::format::{FileNumber, Origin, blob_path, table_path, tree_dir};
 use crate::ids::{Timestamp, TreeId};
 use crate::manifest::Manifest;
@@ -33,7 +33,7 @@ use crate::version::Version;
 pub struct Ingestion {
     tree: Tree,
     excision: Excision,
-    boundary: Boundary,
+    flush_point: FlushPoint,
 }
 
 impl Tree {
@@ -54,7 +54,8 @@ impl Tree {
         source: TreeId,
         range: KeyRange<'_>,
     ) -> Result<Ingestion, CheckpointError> {
-        let (boundary, spans, found) = self.shared.clipped(dir, source, |_| vec![Span::new(range)]).await?;
+        let (flush_point, spans, found) =
+            self.shared.clipped(dir, source, |_| vec![Span::new(range)]).await?;
         let (engine, refused) = (&self.shared.engine, |error: crate::ReadError| refusal(dir, error.into()));
         for table in found.by_file().into_values() {
             table.verify(engine, IoClass::Snapshot).await.map_err(refused)?;
@@ -62,7 +63,7 @@ impl Tree {
         for file in found.blob_files().into_values() {
             file.verify(engine, IoClass::Snapshot).await.map_err(refused)?;
         }
-        self.link_all(dir, (boundary, spans), &found).await
+        self.link_all(dir, (flush_point, spans), &found).await
     }
 
     /// Like [`Tree::ingest`], for a checkpoint that was made on this disk. No row is read, so the time
@@ -77,18 +78,18 @@ impl Tree {
         &self,
         dir: &str,
         source: TreeId,
-        ranges_of: impl FnOnce(&Boundary) -> Vec<(Vec<u8>, Vec<u8>)>,
+        ranges_of: impl FnOnce(&FlushPoint) -> Vec<(Vec<u8>, Vec<u8>)>,
     ) -> Result<Ingestion, CheckpointError> {
         let span = |(from, to)| Span { from, to: Some(to) };
-        let spans_of = |boundary: &Boundary| ranges_of(boundary).into_iter().map(span).collect();
-        let (boundary, spans, found) = self.shared.clipped(dir, source, spans_of).await?;
-        self.link_all(dir, (boundary, spans), &found).await
+        let spans_of = |flush_point: &FlushPoint| ranges_of(flush_point).into_iter().map(span).collect();
+        let (flush_point, spans, found) = self.shared.clipped(dir, source, spans_of).await?;
+        self.link_all(dir, (flush_point, spans), &found).await
     }
 
     async fn link_all(
         &self,
         dir: &str,
-        (boundary, spans): (Boundary, Vec<Span>),
+        (flush_point, spans): (FlushPoint, Vec<Span>),
         found: &Version,
     ) -> Result<Ingestion, CheckpointError> {
         let mut blobs = BTreeMap::new();
@@ -111,15 +112,15 @@ impl Tree {
             (level, own.sibling(TableInfo { number, file, blobs, ..table.info.clone() }))
         });
         let excision = Excision::new(spans, Version::new(tables));
-        Ok(Ingestion { tree: self.clone(), excision, boundary })
+        Ok(Ingestion { tree: self.clone(), excision, flush_point })
     }
 }
 
 impl Ingestion {
     /// How far the checkpoint reaches in the log of its tree, and the state of its owner there.
     #[must_use]
-    pub const fn boundary(&self) -> &Boundary {
-        &self.boundary
+    pub const fn flush_point(&self) -> &FlushPoint {
+        &self.flush_point
     }
 
     /// The highest timestamp of a row that comes, as a bound: what is put under these keys later must lie above it.
@@ -129,16 +130,16 @@ impl Ingestion {
         tables.map(|(_, table)| table.info.at_max).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Puts the tables in the place of everything that the tree has in their range, and seals the active memtable at `boundary`:
+    /// Puts the tables in the place of everything that the tree has in their range, and seals the active memtable at `flush_point`:
     /// an [excision](Tree::excise) that leaves something there. Reads that begin after the call see it. It is durable, in one
-    /// edit, once [`Tree::flushed`] has reached `boundary`; until then a replay of the log has to ingest the checkpoint again.
+    /// edit, once [`Tree::flushed`] has reached `flush_point`; until then a replay of the log has to ingest the checkpoint again.
     ///
-    /// A replica that takes over a whole checkpoint of its own group goes on from the [boundary](Ingestion::boundary) of that.
+    /// A replica that takes over a whole checkpoint of its own group goes on from the [boundary](Ingestion::flush_point) of that.
     ///
     /// # Panics
-    /// When `boundary` does not lie behind the previous one.
-    pub fn enter(self, boundary: Boundary) {
-        self.tree.replace(self.excision, boundary);
+    /// When `flush_point` does not lie behind the previous one.
+    pub fn enter(self, flush_point: FlushPoint) {
+        self.tree.replace(self.excision, flush_point);
     }
 }
 
@@ -155,12 +156,12 @@ impl TreeShared {
         &self,
         dir: &str,
         source: TreeId,
-        spans_of: impl FnOnce(&Boundary) -> Vec<Span>,
-    ) -> Result<(Boundary, Vec<Span>, Version), CheckpointError> {
+        spans_of: impl FnOnce(&FlushPoint) -> Vec<Span>,
+    ) -> Result<(FlushPoint, Vec<Span>, Version), CheckpointError> {
         let disk = self.disk_for_checkpoints()?.within(dir);
         let loaded = Manifest::load(&disk, source).await;
         let mut state = loaded.map_err(|error| unreadable(dir, source, error))?.state;
-        let spans = spans_of(&state.boundary);
+        let spans = spans_of(&state.flush_point);
         let parts = state
             .tables
             .values()
@@ -174,7 +175,7 @@ impl TreeShared {
         // What is damaged there is told by the error alone.
         let reads = Rc::new(Reads::new(Rc::default()));
         let opened = open_tables(&disk, &self.engine.cache, source, &state, &reads).await;
-        Ok((state.boundary, spans, opened.map_err(|error| refusal(dir, error))?))
+        Ok((state.flush_point, spans, opened.map_err(|error| refusal(dir, error))?))
     }
 
     /// Gives a table file of which `info` tells a name in the directory of this tree, where `blobs` are those that it knows by other

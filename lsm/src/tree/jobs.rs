@@ -79,17 +79,17 @@ impl TreeShared {
     }
 
     async fn flush(self: &Rc<Self>, sealed: Sealed) -> Result<Result<(), Poison>, DiskError> {
-        let Sealed { memtable, boundary, excised } = sealed;
+        let Sealed { memtable, flush_point, excised } = sealed;
         let written = match self.write_flush(&memtable, excised.as_deref()).await {
             Ok(written) => written,
             Err(error) => return self.retried_or_final(error).map(Err),
         };
         let bytes = written.bytes();
-        let mut recorded = boundary.clone();
+        let mut recorded = flush_point.clone();
         if pinion_io::planted::is("replay-from-wrong-index") {
             recorded.index.0 = recorded.index.0.saturating_sub(1).max(self.flushed.borrow().index.0);
         }
-        let edit = Edit { boundary: Some(recorded), ..written.edit(0) };
+        let edit = Edit { flush_point: Some(recorded), ..written.edit(0) };
         let tables = self.open_tables(&self.version(), written, 0).await;
         let installed = self.install_flush(edit, tables, excised.as_deref(), || {
             let popped = self.memtables.borrow_mut().sealed.pop_back();
@@ -101,7 +101,7 @@ impl TreeShared {
             if excised.is_some() {
                 self.forget_rows();
             }
-            *self.flushed.borrow_mut() = boundary;
+            *self.flushed.borrow_mut() = flush_point;
             if bytes > 0 {
                 let mut usual = self.flushed_bytes.get();
                 usual.follow(bytes);

@@ -15,7 +15,7 @@ use super::excise::Span;
 use super::subcompaction::Job;
 use super::written::Written;
 use crate::compact::Pick;
-use crate::crew::Hired;
+use crate::compaction_pool::Hired;
 use crate::error::ReadError;
 use crate::manifest::State;
 use crate::table::Table;

@@ -73,8 +73,8 @@ pub(super) async fn open(
     let version = open_tables(disk, &engine.cache, tree, &state, reads).await?;
     // A lost end of the manifest looks like one that was never finished. The log was cut behind an edit that was durable:
     // what that edit names is no leftover.
-    if state.boundary.index.next() < first {
-        return Err(OpenError::Behind { tree, rows: state.boundary.index, first });
+    if state.flush_point.index.next() < first {
+        return Err(OpenError::Behind { tree, rows: state.flush_point.index, first });
     }
     let files: BTreeSet<FileNumber> = state.tables.values().map(|(_, table)| table.file).collect_tree();
     let is_live = |name: &str| {

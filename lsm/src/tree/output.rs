@@ -15,11 +15,11 @@ use crate::cell::{Cell, Stored};
 use crate::compact::Cuts;
 use crate::format::{Origin, blob_path, table_path};
 use crate::ids::Timestamp;
-use crate::keep::{Heat, Kept};
 use crate::options::Options;
 use crate::table::block::RowSet;
 use crate::table::{TableBuilder, TableOptions};
-use crate::tact::PIECE_BYTES;
+use crate::warming::{Heat, Kept};
+use crate::write_pacing::PIECE_BYTES;
 
 /// Bytes written at once.
 const WRITE_BYTES: usize = 256 << 10;
@@ -250,7 +250,7 @@ impl<'a> Writer<'a> {
         Ok(Self { author, path, file, writing: None, written: 0 })
     }
 
-    /// Writes the next `len` bytes, which `take` gives, when it is their turn: with [tact](crate::tact), or while more rows come.
+    /// Writes the next `len` bytes, which `take` gives, when it is their turn: with [tact](crate::write_pacing), or while more rows come.
     async fn write(&mut self, mut len: usize, mut take: impl FnMut(&mut [u8])) -> Result<(), DiskError> {
         let engine = self.author.engine;
         self.author.take_tokens(len).await;
@@ -259,7 +259,7 @@ impl<'a> Writer<'a> {
             self.start(PIECE_BYTES, &mut take).await?;
             self.last_written().await?;
             engine.disk.sync(self.file).await?;
-            engine.member().tact().note_piece(begun, engine.timer.now());
+            engine.member().write_pacing().note_piece(begun, engine.timer.now());
             len -= PIECE_BYTES;
         }
         if len > 0 { self.start(len, take).await } else { Ok(()) }

@@ -1,5 +1,5 @@
 //! A sub-compaction: the rows of a span of keys, merged into new files. It is plain values, so that any engine of a
-//! [crew](crate::Crew) may do it.
+//! [crew](crate::CompactionPool) may do it.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

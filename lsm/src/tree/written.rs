@@ -5,9 +5,9 @@ use pinion_io::disk::{Access, Disk, DiskError, DiskOp, FileId};
 use crate::blob::BlobInfo;
 use crate::format::{blob_path, table_path, tree_dir};
 use crate::ids::TreeId;
-use crate::keep::Kept;
 use crate::manifest::Edit;
 use crate::table::TableInfo;
+use crate::warming::Kept;
 
 /// While they are open.
 #[derive(Default)]

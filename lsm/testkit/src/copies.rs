@@ -27,10 +27,10 @@ impl World {
             tree.checkpoint(&path(number)).await
         })?;
         match made {
-            Ok(boundary) => {
-                let index = boundary.index;
-                ensure(index == LogIndex(0) || boundary == Model::boundary(index), || {
-                    format!("a checkpoint at {boundary:?}")
+            Ok(flush_point) => {
+                let index = flush_point.index;
+                ensure(index == LogIndex(0) || flush_point == Model::flush_point(index), || {
+                    format!("a checkpoint at {flush_point:?}")
                 })?;
                 self.copies.insert(dir, Some(index));
             }
@@ -63,9 +63,9 @@ impl World {
         let Some(reach) = self.copies.get(&dir).copied().flatten() else { return Ok(()) };
         match self.prepare(&dir, &range)? {
             Ok(ingestion) => {
-                ensure(ingestion.boundary().index == reach, || format!("{dir} does not end at {reach}"))?;
+                ensure(ingestion.flush_point().index == reach, || format!("{dir} does not end at {reach}"))?;
                 self.model.push(Vec::new());
-                ingestion.enter(Model::boundary(self.model.last_index()));
+                ingestion.enter(Model::flush_point(self.model.last_index()));
                 self.model.excise(range, Some((dir, reach)));
                 Ok(())
             }

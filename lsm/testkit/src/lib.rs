@@ -124,7 +124,7 @@ fn check_recovered(image: Image, before: &World, seed: u64) -> Result<(), String
         world.seal();
         world.settle()?;
         let last = world.model.last_index();
-        ensure(world.tree().flushed() == Model::boundary(last), || {
+        ensure(world.tree().flushed() == Model::flush_point(last), || {
             "the flush after recovery is lost".into()
         })?;
         ensure(!world.check_all()?, || "a read failed".into())?;
@@ -214,12 +214,12 @@ fn find_damage(image: Image, path: &str, at: u64, before: &World, seed: u64) -> 
     if let Some((checkpoint, _)) = path.split_once("/tree-") {
         world.enter(checkpoint);
     }
-    let boundary = match world.open_unread()? {
-        Ok(boundary) => boundary,
+    let flush_point = match world.open_unread()? {
+        Ok(flush_point) => flush_point,
         Err(pinion_lsm::OpenError::Corruption(damage)) if path.ends_with(&damage.file) => return Ok(()),
         Err(error) => return Err(Stop::Wrong(format!("refused for another reason: {error}"))),
     };
-    world.model = world.model.up_to(boundary.index);
+    world.model = world.model.up_to(flush_point.index);
     world.scrub()?;
     let damages = world.engine.take_damages();
     let is_there = |damage: &Damage| {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use pinion_lsm::{Boundary, Timestamp};
+use pinion_lsm::{FlushPoint, Timestamp};
 use pinion_wal::{LogIndex, Term};
 
 /// One put: a key, its timestamp, and its value or its end.
@@ -65,9 +65,9 @@ impl Model {
     }
 
     /// The boundary after entry `index`: its term and state tell it from every other one.
-    pub fn boundary(index: LogIndex) -> Boundary {
+    pub fn flush_point(index: LogIndex) -> FlushPoint {
         let state = Bytes::from(format!("state after {index}").into_bytes());
-        Boundary { index, term: Term(index.0 / 7 + 1), state }
+        FlushPoint { index, term: Term(index.0 / 7 + 1), state }
     }
 
     /// The model when only the entries up to `index` were written.

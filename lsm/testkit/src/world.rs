@@ -14,8 +14,8 @@ use pinion_io::crypto::Keys;
 use pinion_io::disk::{Disk, Driver, Stalled};
 use pinion_io::task::{Tasks, together};
 use pinion_lsm::{
-    Boundary, Cache, Cell, Compression, Crew, Engine, Get, Hint, KeyRange, OpenError, Options, OwnedCell,
-    Probe, ReadError, Row, Timestamp, Tree, TreeId,
+    Cache, Cell, CompactionPool, Compression, Engine, FlushPoint, Get, Hint, KeyRange, OpenError, Options,
+    OwnedCell, Probe, ReadError, Row, Timestamp, Tree, TreeId,
 };
 use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 use pinion_wal::LogIndex;
@@ -120,10 +120,10 @@ impl World {
     ) -> Self {
         let (disk, sim) = (Disk::new().with_keys(keys), SimDisk::from_image(image, seed, faults));
         let tasks = Tasks::new(Rc::new(Counter(StdCell::new(0))));
-        let crew = Crew::new(2);
+        let compaction_pool = CompactionPool::new(2);
         let [engine, other] = [0, 1].map(|number| {
             let engine = Engine::new(disk.clone(), tasks.spawner(), Cache::new(cache_bytes), options.clone());
-            engine.join(&crew, number);
+            engine.join(&compaction_pool, number);
             engine
         });
         let (model, durable, hint) = (Model::default(), LogIndex(0), Hint::default());
@@ -201,16 +201,18 @@ impl World {
     /// Opens the tree and replays the log behind its boundary, after checking that the tables hold exactly what lies
     /// before it.
     pub fn open(&mut self) -> Result<Result<(), OpenError>, Stop> {
-        let boundary = match self.open_unread()? {
-            Ok(boundary) => boundary,
+        let flush_point = match self.open_unread()? {
+            Ok(flush_point) => flush_point,
             Err(error) => return Ok(Err(error)),
         };
-        let index = boundary.index;
+        let index = flush_point.index;
         let durable = self.durable;
         ensure(index >= durable, || format!("boundary {index} after {durable} was durable"))?;
         ensure(index <= self.model.last_index(), || format!("boundary {index} was never sealed"))?;
         if index > LogIndex(0) {
-            ensure(boundary == Model::boundary(index), || format!("{boundary:?} is not what was sealed"))?;
+            ensure(flush_point == Model::flush_point(index), || {
+                format!("{flush_point:?} is not what was sealed")
+            })?;
         }
         let model = std::mem::take(&mut self.model);
         self.model = model.up_to(index);
@@ -222,12 +224,12 @@ impl World {
     }
 
     /// Opens the tree, and reads nothing of it.
-    pub fn open_unread(&mut self) -> Result<Result<Boundary, OpenError>, Stop> {
+    pub fn open_unread(&mut self) -> Result<Result<FlushPoint, OpenError>, Stop> {
         let engine = self.engine.clone();
         let opened = self.wait(async move { engine.open_tree(TREE).await })?;
-        Ok(opened.map(|(tree, boundary)| {
+        Ok(opened.map(|(tree, flush_point)| {
             self.tree = Some(tree);
-            boundary
+            flush_point
         }))
     }
 
@@ -254,7 +256,7 @@ impl World {
                 // Within a checkpoint there are no others: the replay ends.
                 Some((_, Some((dir, _)))) if !self.copies.contains_key(&dir) => break,
                 Some((range, Some((dir, _)))) => match self.prepare(&dir, &range)? {
-                    Ok(ingestion) => ingestion.enter(Model::boundary(index)),
+                    Ok(ingestion) => ingestion.enter(Model::flush_point(index)),
                     Err(error) => return Err(Stop::Wrong(error.to_string())),
                 },
             }
@@ -277,7 +279,7 @@ impl World {
     }
 
     pub fn seal(&mut self) {
-        self.tree().seal(Model::boundary(self.model.last_index()));
+        self.tree().seal(Model::flush_point(self.model.last_index()));
     }
 
     /// Runs until no background work is left or the disk has halted or the engine is poisoned.
@@ -441,7 +443,7 @@ pub(super) fn brief_row((key, at, value): &OwnedRow) -> String {
 }
 
 fn excise(tree: &Tree, (from, to): &Range, index: LogIndex) {
-    tree.excise(KeyRange { from, to: to.as_deref() }, Model::boundary(index));
+    tree.excise(KeyRange { from, to: to.as_deref() }, Model::flush_point(index));
 }
 
 fn apply(tree: &Tree, (key, at, value): &Put) {

@@ -1,7 +1,7 @@
 //! What is read of tables that are not cached.
 
 use pinion_io::disk::OpKind;
-use pinion_lsm::{Boundary, Cell, Compression, Get, IoClass, KeyRange, Options, Timestamp, Tree};
+use pinion_lsm::{Cell, Compression, FlushPoint, Get, IoClass, KeyRange, Options, Timestamp, Tree};
 use pinion_testkit::disk::{Fault, Faults, Pattern, Rule, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -20,7 +20,7 @@ fn cold_under(options: Options) -> (World<SimDisk>, Tree) {
     for key in (0..ROWS).map(u32::to_be_bytes) {
         tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(&key.repeat(25)));
     }
-    tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
     world.run();
     let disk = SimDisk::from_image(world.driver.crashed(Pattern::Nothing, 1), 1, Faults::default());
     let mut world = World::with(disk, "", options);

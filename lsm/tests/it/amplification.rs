@@ -1,6 +1,6 @@
 //! How much is written and held for the rows that are put: counts of bytes, the same on every machine.
 
-use pinion_lsm::{Boundary, Cell, Options, Timestamp, Tree};
+use pinion_lsm::{Cell, FlushPoint, Options, Timestamp, Tree};
 use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -56,7 +56,7 @@ impl Filled {
 
     fn seal(&mut self) {
         self.tree.set_safe_point(Timestamp(self.now));
-        self.tree.seal(Boundary { index: LogIndex(self.now), ..Boundary::default() });
+        self.tree.seal(FlushPoint { index: LogIndex(self.now), ..FlushPoint::default() });
         self.world.run();
         self.held_max = self.held_max.max(self.held());
     }

@@ -2,7 +2,7 @@
 
 use pinion_io::disk::Driver;
 use pinion_lsm::{
-    Boundary, Cell, CheckpointError, Flaw, Get, KeyRange, OpenError, OwnedCell, ReadError, Timestamp, Tree,
+    Cell, CheckpointError, Flaw, FlushPoint, Get, KeyRange, OpenError, OwnedCell, ReadError, Timestamp, Tree,
     TreeId,
 };
 use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
@@ -34,7 +34,7 @@ fn write<D: Driver>(
         let key = key(number);
         tree.put(&key, Tree::hash(&key), Timestamp(at), Cell::Inline(&value(number, at, bytes)));
     }
-    tree.seal(Boundary { index: LogIndex(at), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(at), ..FlushPoint::default() });
     world.run();
 }
 
@@ -254,7 +254,7 @@ fn ingested_tables_bring_their_values() {
         "{refused:?}"
     );
     world.driver.image_mut().flip(&damaged, 100, 3);
-    ingest(&mut world).unwrap().enter(Boundary { index: LogIndex(3), ..Boundary::default() });
+    ingest(&mut world).unwrap().enter(FlushPoint { index: LogIndex(3), ..FlushPoint::default() });
     world.run();
     drop((other, tree));
     world.run();

@@ -3,7 +3,7 @@
 use std::task::{Context, Waker};
 
 use pinion_io::Mono;
-use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree, TreeId};
+use pinion_lsm::{Cell, FlushPoint, Get, Options, Timestamp, Tree, TreeId};
 use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -29,7 +29,7 @@ fn two_trees() -> (World<SimDisk>, [Tree; 2]) {
         (0..200)
             .map(key)
             .for_each(|key| tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(&[7; 3_900])));
-        tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+        tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
         tree
     });
     world.run();

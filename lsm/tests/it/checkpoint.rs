@@ -4,13 +4,17 @@ use bytes::Bytes;
 use pinion_io::disk::direct::DirectDisk;
 use pinion_io::disk::{Access, AlignedBuf, Cause, Driver, OpKind};
 use pinion_lsm::copy::{CopiedFile, ManifestFile, contents, directories};
-use pinion_lsm::{Boundary, CheckpointError, KeyRange, Timestamp, Tree, remove_all};
+use pinion_lsm::{CheckpointError, FlushPoint, KeyRange, Timestamp, Tree, remove_all};
 use pinion_testkit::disk::{Fault, Faults, Image, Pattern, Rule, SimDisk};
 use pinion_wal::LogIndex;
 
 use crate::disk::{TREE, World, expected, fill, key, sim};
 
-fn checkpoint<D: Driver>(world: &mut World<D>, tree: &Tree, dir: &str) -> Result<Boundary, CheckpointError> {
+fn checkpoint<D: Driver>(
+    world: &mut World<D>,
+    tree: &Tree,
+    dir: &str,
+) -> Result<FlushPoint, CheckpointError> {
     let (tree, dir) = (tree.clone(), dir.to_owned());
     world.wait(async move { tree.checkpoint(&dir).await })
 }
@@ -35,8 +39,8 @@ fn three_rounds(faults: Faults) -> (World<SimDisk>, Tree) {
 /// The checkpoint `dir` of `image` holds the rows of three rounds at each of their timestamps, and nothing later.
 fn assert_three_rounds(image: Image, dir: &str) {
     let mut copy = World::within(SimDisk::from_image(image, 5, Faults::default()), dir);
-    let (tree, boundary) = copy.open().expect("it is whole");
-    assert_eq!(boundary.index, LogIndex(3));
+    let (tree, flush_point) = copy.open().expect("it is whole");
+    assert_eq!(flush_point.index, LogIndex(3));
     for number in 0..200 {
         assert_eq!(copy.get(&tree, &key(number), 0), Ok(None));
         for at in 1..6 {
@@ -68,8 +72,8 @@ fn a_checkpoint_stays_what_it_was() {
 
     let mut world =
         World::new(SimDisk::from_image(world.driver.crashed(Pattern::Nothing, 1), 2, Faults::default()));
-    let (tree, boundary) = world.open().unwrap();
-    assert_eq!(boundary.index, LogIndex(11));
+    let (tree, flush_point) = world.open().unwrap();
+    assert_eq!(flush_point.index, LogIndex(11));
     assert_eq!(world.get(&tree, &key(7), 20), Ok(expected(7, 11)));
     assert_three_rounds(world.driver.image().clone(), "copy");
     drop(tree);
@@ -82,15 +86,15 @@ fn a_checkpoint_stays_what_it_was() {
 #[test]
 fn a_checkpoint_is_a_tree_of_its_own() {
     let (mut world, tree) = three_rounds(Faults::default());
-    let boundary =
-        Boundary { index: LogIndex(4), state: Bytes::from_static(b"owner"), ..Boundary::default() };
-    tree.seal(boundary.clone());
+    let flush_point =
+        FlushPoint { index: LogIndex(4), state: Bytes::from_static(b"owner"), ..FlushPoint::default() };
+    tree.seal(flush_point.clone());
     world.run();
-    assert_eq!(checkpoint(&mut world, &tree, "copy"), Ok(boundary.clone()));
+    assert_eq!(checkpoint(&mut world, &tree, "copy"), Ok(flush_point.clone()));
     let mut copy =
         World::within(SimDisk::from_image(world.driver.image().clone(), 5, Faults::default()), "copy");
     let (copied, found) = copy.open().unwrap();
-    assert_eq!(found, boundary);
+    assert_eq!(found, flush_point);
     for index in 5..12 {
         fill(&copied, index, index);
         copied.set_safe_point(Timestamp(index));
@@ -100,7 +104,7 @@ fn a_checkpoint_is_a_tree_of_its_own() {
     assert_eq!(copy.get(&copied, &key(7), 20), Ok(expected(7, 11)));
     let mut world = World::new(SimDisk::from_image(copy.driver.image().clone(), 5, Faults::default()));
     let (tree, found) = world.open().unwrap();
-    assert_eq!(found, boundary);
+    assert_eq!(found, flush_point);
     for at in 1..4 {
         assert_eq!(world.get(&tree, &key(7), at), Ok(expected(7, at)));
     }
@@ -118,8 +122,8 @@ fn a_checkpoint_pins_its_tables() {
         fill(&tree, index, index);
     }
     tree.set_safe_point(Timestamp(6));
-    let boundary = checkpoint(&mut world, &tree, "copy").unwrap();
-    assert!(tree.metrics().work.compactions > before && tree.flushed().index > boundary.index);
+    let flush_point = checkpoint(&mut world, &tree, "copy").unwrap();
+    assert!(tree.metrics().work.compactions > before && tree.flushed().index > flush_point.index);
     assert_three_rounds(world.driver.crashed(Pattern::Nothing, 1), "copy");
 }
 
@@ -149,7 +153,10 @@ fn a_failed_checkpoint_leaves_nothing_behind() {
             assert_eq!(matches!(error, CheckpointError::NoSpace(_)), fault == Fault::NoSpace, "{error}");
             assert_eq!(world.engine.poisoned(), None);
             assert_eq!(world.driver.image().paths(), before, "{error}");
-            assert_eq!(checkpoint(&mut world, &tree, "copy").map(|boundary| boundary.index), Ok(LogIndex(3)));
+            assert_eq!(
+                checkpoint(&mut world, &tree, "copy").map(|flush_point| flush_point.index),
+                Ok(LogIndex(3))
+            );
             assert_three_rounds(world.driver.crashed(Pattern::Nothing, nth), "copy");
             failed += 1;
         }
@@ -206,8 +213,8 @@ fn a_real_disk_holds_checkpoints() {
     world.run();
     assert!(!dir.join("another").exists());
     let mut copy = World::new(DirectDisk::new(dir.join("copy")).unwrap());
-    let (tree, boundary) = copy.open().unwrap();
-    assert_eq!(boundary.index, LogIndex(1));
+    let (tree, flush_point) = copy.open().unwrap();
+    assert_eq!(flush_point.index, LogIndex(1));
     for number in 0..200 {
         assert_eq!(copy.get(&tree, &key(number), 9), Ok(expected(number, 1)));
     }
@@ -261,9 +268,9 @@ fn what_a_tree_has_is_not_copied_again() {
     let disk = world.disk.clone();
     world.wait(async move {
         let taken = tree.ingest("first", TREE, KeyRange::default()).await.unwrap();
-        let boundary = taken.boundary().clone();
-        taken.enter(boundary.clone());
-        while tree.flushed() != boundary {
+        let flush_point = taken.flush_point().clone();
+        taken.enter(flush_point.clone());
+        while tree.flushed() != flush_point {
             disk.free_space().await.unwrap();
         }
         let (manifest, files) = contents(&disk, "first", TREE).await.unwrap();

@@ -10,7 +10,7 @@ use pinion_io::disk::{Cause, Disk, Driver, OpKind, block_on};
 use pinion_io::task::Tasks;
 use pinion_io::{Mono, Ticks};
 use pinion_lsm::{
-    Boundary, Cache, Cell, Compression, Engine, Flaw, Get, KeyRange, OpenError, Options, OwnedCell,
+    Cache, Cell, Compression, Engine, Flaw, FlushPoint, Get, KeyRange, OpenError, Options, OwnedCell,
     ReadError, Timestamp, Tree, TreeId,
 };
 use pinion_testkit::disk::{Fault, Faults, Image, Pattern, SimDisk};
@@ -74,7 +74,7 @@ impl<D: Driver> World<D> {
         block_on(&self.disk, &mut self.driver, Some(&mut self.tasks), future)
     }
 
-    pub fn open(&mut self) -> Result<(Tree, Boundary), OpenError> {
+    pub fn open(&mut self) -> Result<(Tree, FlushPoint), OpenError> {
         let engine = self.engine.clone();
         self.wait(async move { engine.open_tree(TREE).await })
     }
@@ -128,7 +128,7 @@ pub(crate) fn fill(tree: &Tree, at: u64, index: u64) {
         let key = key(number);
         tree.put(&key, Tree::hash(&key), Timestamp(at), Cell::Inline(&value(number, at)));
     }
-    tree.seal(Boundary { index: LogIndex(index), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(index), ..FlushPoint::default() });
 }
 
 pub(crate) fn expected(number: u64, at: u64) -> Option<OwnedCell> {
@@ -237,7 +237,7 @@ fn a_compaction_that_does_not_fit_lets_smaller_ones_pass() {
             let key = [first, number];
             tree.put(&key, Tree::hash(&key), Timestamp(index), Cell::Inline(value));
         }
-        tree.seal(Boundary { index: LogIndex(index), ..Boundary::default() });
+        tree.seal(FlushPoint { index: LogIndex(index), ..FlushPoint::default() });
         world.run();
     };
     write(&mut world, b'a', 200, &[7; 500]);
@@ -281,8 +281,8 @@ fn an_edit_that_does_not_fit_goes_to_a_new_manifest() {
     assert_eq!((tree.flushed().index, tree.metrics().work.rollovers), (LogIndex(1), 1));
     let mut world =
         World::new(SimDisk::from_image(world.driver.crashed(Pattern::Nothing, 1), 2, Faults::default()));
-    let (tree, boundary) = world.open().unwrap();
-    assert_eq!(boundary.index, LogIndex(1));
+    let (tree, flush_point) = world.open().unwrap();
+    assert_eq!(flush_point.index, LogIndex(1));
     assert_eq!(world.get(&tree, &key(7), 9), Ok(expected(7, 1)));
 }
 
@@ -458,13 +458,13 @@ fn an_open_makes_durable_what_it_relies_on() {
     let mut world = World::new(SimDisk::from_image(image, 1, Faults::default()));
     let (tree, _) = world.open().unwrap();
     // A flush without rows writes no table, whose sync of the directory would hide it.
-    tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
     world.run();
     assert_eq!(tree.flushed().index, LogIndex(1));
     let image = world.driver.crashed(Pattern::Nothing, 1);
     let mut world = World::new(SimDisk::from_image(image, 2, Faults::default()));
-    let (_, boundary) = world.open().unwrap();
-    assert_eq!(boundary.index, LogIndex(1));
+    let (_, flush_point) = world.open().unwrap();
+    assert_eq!(flush_point.index, LogIndex(1));
 }
 
 /// O1: a tree whose tables cannot be read, or that always has something to compact, keeps no other tree from compacting.
@@ -740,9 +740,9 @@ fn a_real_disk_holds_rows() {
     std::fs::create_dir_all(&dir).unwrap();
     for round in 0..3u64 {
         let mut world = World::new(DirectDisk::new(&dir).unwrap());
-        let (tree, boundary) = world.open().unwrap();
-        assert_eq!(boundary.index, LogIndex(round * 5));
-        for index in boundary.index.0 + 1..=boundary.index.0 + 5 {
+        let (tree, flush_point) = world.open().unwrap();
+        assert_eq!(flush_point.index, LogIndex(round * 5));
+        for index in flush_point.index.0 + 1..=flush_point.index.0 + 5 {
             if index > 1 {
                 assert_eq!(world.get(&tree, &key(7), index), Ok(expected(7, index - 1)));
             }

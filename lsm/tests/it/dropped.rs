@@ -1,6 +1,6 @@
 //! What goes without a write: whole trees, dead tables, old versions.
 
-use pinion_lsm::{Boundary, Cell, KeyRange, OpenError, Timestamp, Tree};
+use pinion_lsm::{Cell, FlushPoint, KeyRange, OpenError, Timestamp, Tree};
 use pinion_testkit::disk::{Faults, Pattern, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -35,8 +35,8 @@ fn a_dropped_tree_is_gone() {
             });
             assert!(trees.is_empty() || trees == [TREE] && done.is_err());
             if trees == [TREE] {
-                let (tree, boundary) = after.open().unwrap();
-                assert_eq!(boundary.index, LogIndex(1));
+                let (tree, flush_point) = after.open().unwrap();
+                assert_eq!(flush_point.index, LogIndex(1));
                 assert_eq!(after.get(&tree, &key(7), 9), Ok(expected(7, 1)));
             } else {
                 assert!(after.driver.image().paths().is_empty());
@@ -121,8 +121,8 @@ fn dead_tables_go_at_once() {
     assert_eq!((tables(&world), tree.metrics().level_bytes.iter().sum()), (0, 0));
     let mut world =
         World::new(SimDisk::from_image(world.driver.crashed(Pattern::Nothing, 1), 2, Faults::default()));
-    let (tree, boundary) = world.open().unwrap();
-    assert_eq!(boundary.index, LogIndex(5));
+    let (tree, flush_point) = world.open().unwrap();
+    assert_eq!(flush_point.index, LogIndex(5));
     assert_eq!(world.get(&tree, &key(7), 9), Ok(None));
 }
 
@@ -135,7 +135,7 @@ fn compactions_drop_the_former_generations_of_replaced_collections() {
             let key = [collection, generation as u8];
             tree.put(&key, Tree::hash(&key), Timestamp(generation), Cell::Inline(b"element"));
         }
-        tree.seal(Boundary { index: LogIndex(generation), ..Boundary::default() });
+        tree.seal(FlushPoint { index: LogIndex(generation), ..FlushPoint::default() });
         if generation == 3 {
             for (collection, at) in [(b"a", 2), (b"b", 1), (b"c", 2), (b"c", 0)] {
                 tree.set_drop_below(collection, Timestamp(at));

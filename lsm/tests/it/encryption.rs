@@ -1,7 +1,7 @@
 //! Encrypted trees: conversion, rotation, missing keys and checkpoints.
 
 use pinion_io::crypto::{KeyError, KeyId, KeyInUse, KeyRing, Keys};
-use pinion_lsm::{Boundary, Cell, Compression, OpenError, Options, Timestamp, Tree, copy};
+use pinion_lsm::{Cell, Compression, FlushPoint, OpenError, Options, Timestamp, Tree, copy};
 use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -52,7 +52,7 @@ fn filled(keys: &Keys) -> (World<SimDisk>, Tree) {
         for (key, value) in (round..ROWS).step_by(4).map(row) {
             tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(&value));
         }
-        tree.seal(Boundary { index: LogIndex(round + 1), state: MARKER.into(), ..Boundary::default() });
+        tree.seal(FlushPoint { index: LogIndex(round + 1), state: MARKER.into(), ..FlushPoint::default() });
         world.run();
     }
     (world, tree)
@@ -75,8 +75,8 @@ fn in_use(keys: &Keys) -> Vec<Option<KeyId>> {
 
 fn assert_whole(image: &Image, keys: &Keys) {
     let mut world = world(image, keys);
-    let (tree, boundary) = world.open().expect("it opens");
-    assert_eq!(boundary.state, MARKER);
+    let (tree, flush_point) = world.open().expect("it opens");
+    assert_eq!(flush_point.state, MARKER);
     for (key, value) in (0..ROWS).map(row) {
         assert_eq!(world.get(&tree, &key, 9), Ok(Some(Cell::Inline(&value).to_owned())));
     }

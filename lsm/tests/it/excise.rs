@@ -1,14 +1,14 @@
 //! Excisions: what they cost, who still sees what was there, and when its files go.
 
 use pinion_io::disk::OpKind;
-use pinion_lsm::{Boundary, Cache, Engine, KeyRange, Options, Timestamp, Tree};
+use pinion_lsm::{Cache, Engine, FlushPoint, KeyRange, Options, Timestamp, Tree};
 use pinion_testkit::disk::{Fault, Faults, Pattern, Rule, SimDisk};
 use pinion_wal::LogIndex;
 
 use crate::disk::{World, expected, fill, key, sim};
 
 fn excise(tree: &Tree, from: &[u8], to: Option<&[u8]>, index: u64) {
-    tree.excise(KeyRange { from, to }, Boundary { index: LogIndex(index), ..Boundary::default() });
+    tree.excise(KeyRange { from, to }, FlushPoint { index: LogIndex(index), ..FlushPoint::default() });
 }
 
 pub fn files(world: &World<SimDisk>) -> usize {
@@ -60,8 +60,8 @@ fn a_file_goes_with_its_last_part_and_reader() {
     world.run();
     assert_eq!(files(&world), 0);
     let image = world.driver.crashed(Pattern::Nothing, 1);
-    let (tree, boundary) = World::new(SimDisk::from_image(image, 2, Faults::default())).open().unwrap();
-    assert_eq!((boundary.index, tree.metrics().level_tables.iter().sum()), (LogIndex(6), 0));
+    let (tree, flush_point) = World::new(SimDisk::from_image(image, 2, Faults::default())).open().unwrap();
+    assert_eq!((flush_point.index, tree.metrics().level_tables.iter().sum()), (LogIndex(6), 0));
 }
 
 /// D8: the ranges leave tables and the memtable in one edit. They may touch, be empty, and come in any order.
@@ -76,7 +76,7 @@ fn several_ranges_are_excised_together() {
     }
     let ends = [([0xa0], [0xc0]), ([0x20], [0x40]), ([0x70], [0x70]), ([0x40], [0x50])];
     let ranges: Vec<_> = ends.iter().map(|(from, to)| KeyRange { from, to: Some(to) }).collect();
-    tree.excise_all(&ranges, Boundary { index: LogIndex(2), ..Boundary::default() });
+    tree.excise_all(&ranges, FlushPoint { index: LogIndex(2), ..FlushPoint::default() });
     let check = |world: &mut World<SimDisk>, tree: &Tree| {
         let is_left = |byte: u8| !matches!(byte, 0x20..0x50 | 0xa0..0xc0);
         assert_left(world, tree, 1, is_left);
@@ -99,8 +99,8 @@ fn several_ranges_are_excised_together() {
     check(&mut world, &tree);
     let image = world.driver.crashed(Pattern::Nothing, 1);
     let mut world = World::new(SimDisk::from_image(image, 2, Faults::default()));
-    let (tree, boundary) = world.open().unwrap();
-    assert_eq!(boundary.index, LogIndex(2));
+    let (tree, flush_point) = world.open().unwrap();
+    assert_eq!(flush_point.index, LogIndex(2));
     check(&mut world, &tree);
 }
 
@@ -193,7 +193,7 @@ fn sizes_follow_ranges_and_excisions() {
     let once = tree.sizes().memory_bytes;
     (0..4_000).for_each(|number| put(number, 2));
     assert!(once > 160_000 && tree.sizes().memory_bytes.abs_diff(once) < once / 10);
-    tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
     world.run();
     let whole = tree.table_bytes(KeyRange::default());
     let percent = |world: &mut World<SimDisk>, from: u32| {

@@ -1,7 +1,7 @@
 //! Ingestion: whose tables a tree takes over, what it refuses, and what is left of it.
 
 use pinion_io::disk::{Access, AlignedBuf};
-use pinion_lsm::{Boundary, CheckpointError, Ingestion, KeyRange, OpenError, Timestamp, Tree, TreeId};
+use pinion_lsm::{CheckpointError, FlushPoint, Ingestion, KeyRange, OpenError, Timestamp, Tree, TreeId};
 use pinion_testkit::disk::{Faults, Pattern, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -59,8 +59,8 @@ fn tables_of_another_tree_take_the_place_of_a_range() {
     let mut reader = tree.cursor(KeyRange::default(), Timestamp(9));
     let middle = KeyRange { from: &[0x40], to: Some(&[0x80]) };
     let ingestion = ingest(&mut world, &tree, OTHER, middle).unwrap();
-    assert_eq!((ingestion.boundary().index, ingestion.newest()), (LogIndex(3), Timestamp(3)));
-    ingestion.enter(Boundary { index: LogIndex(6), ..Boundary::default() });
+    assert_eq!((ingestion.flush_point().index, ingestion.newest()), (LogIndex(3), Timestamp(3)));
+    ingestion.enter(FlushPoint { index: LogIndex(6), ..FlushPoint::default() });
     assert_eq!(tree.flushed().index, LogIndex(5), "it is seen before it is durable");
     assert_mixed(&mut world, &tree);
     let rows = world.wait(async move {
@@ -79,8 +79,8 @@ fn tables_of_another_tree_take_the_place_of_a_range() {
 
     let image = world.driver.crashed(Pattern::Nothing, 1);
     let mut world = World::new(SimDisk::from_image(image, 2, Faults::default()));
-    let (tree, boundary) = world.open().unwrap();
-    assert_eq!((boundary.index, tree.metrics().work.flush_bytes), (LogIndex(6), 0));
+    let (tree, flush_point) = world.open().unwrap();
+    assert_eq!((flush_point.index, tree.metrics().work.flush_bytes), (LogIndex(6), 0));
     assert!(written > 0);
     world.driver.image_mut().paths().iter().filter(|(path, _)| path.starts_with("copy")).for_each(
         |(path, _)| {
@@ -103,12 +103,12 @@ fn tables_of_another_tree_take_the_place_of_a_range() {
 fn several_ranges_of_a_local_checkpoint_enter_together() {
     let (mut world, tree) = prepared();
     let written = tree.metrics().work.flush_bytes;
-    let ranges_of = |boundary: &Boundary| {
-        assert_eq!(boundary.index, LogIndex(3));
+    let ranges_of = |flush_point: &FlushPoint| {
+        assert_eq!(flush_point.index, LogIndex(3));
         vec![(vec![0xa0], vec![0xc0]), (vec![0x20], vec![0x40]), (vec![0x40], vec![0x50])]
     };
     let ingestion = world.wait(tree.ingest_local("copy", OTHER, ranges_of)).unwrap();
-    ingestion.enter(Boundary { index: LogIndex(6), ..Boundary::default() });
+    ingestion.enter(FlushPoint { index: LogIndex(6), ..FlushPoint::default() });
     let check = |world: &mut World<SimDisk>, tree: &Tree| {
         for (number, at) in (0..200).flat_map(|number| [1, 3, 7].map(|at| (number, at))) {
             let value = match key(number)[0] {
@@ -154,7 +154,7 @@ pub fn loss_of_a_copied_checkpoint() -> Option<String> {
     });
     let ingested = tree.clone();
     let ingestion = world.wait(async move { ingested.ingest("sent", OTHER, KeyRange::default()).await });
-    ingestion.expect("the disk is sound").enter(Boundary { index: LogIndex(6), ..Boundary::default() });
+    ingestion.expect("the disk is sound").enter(FlushPoint { index: LogIndex(6), ..FlushPoint::default() });
     world.run();
     assert_eq!(tree.flushed().index, LogIndex(6));
     let image = world.driver.crashed(Pattern::Nothing, 1);

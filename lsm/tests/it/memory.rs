@@ -7,7 +7,9 @@ use std::rc::Rc;
 use pinion_io::Ticks;
 use pinion_io::disk::{Disk, block_on};
 use pinion_io::task::Tasks;
-use pinion_lsm::{Boundary, Cache, Cell, Engine, Get, KeyRange, OpenError, Options, Timestamp, Tree, TreeId};
+use pinion_lsm::{
+    Cache, Cell, Engine, FlushPoint, Get, KeyRange, OpenError, Options, Timestamp, Tree, TreeId,
+};
 use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -42,7 +44,7 @@ impl World {
         block_on(&self.disk, &mut self.sim, Some(&mut self.tasks), future)
     }
 
-    fn open(&mut self) -> Result<(Tree, Boundary), OpenError> {
+    fn open(&mut self) -> Result<(Tree, FlushPoint), OpenError> {
         let engine = self.engine.clone();
         self.wait(async move { engine.open_tree(TreeId(16)).await })
     }
@@ -67,13 +69,13 @@ fn get(tree: &Tree, key: &[u8], at: u64) -> Option<(u64, Option<Vec<u8>>)> {
 #[test]
 fn reads_see_the_newest_version_at_their_timestamp_across_sealed_memtables() {
     let mut world = World::new();
-    let (tree, boundary) = world.open().unwrap();
-    assert_eq!(boundary, Boundary::default());
+    let (tree, flush_point) = world.open().unwrap();
+    assert_eq!(flush_point, FlushPoint::default());
     put(&tree, b"a", 1, Some(b"one"));
     put(&tree, b"b", 2, Some(b"b"));
-    tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
     put(&tree, b"a", 3, None);
-    tree.seal(Boundary { index: LogIndex(2), ..Boundary::default() });
+    tree.seal(FlushPoint { index: LogIndex(2), ..FlushPoint::default() });
     put(&tree, b"a", 5, Some(b"five"));
 
     assert_eq!(get(&tree, b"a", 0), None);

@@ -1,6 +1,6 @@
 //! The versions that views and snapshots read are neither overwritten nor compacted.
 
-use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree};
+use pinion_lsm::{Cell, FlushPoint, Get, Options, Timestamp, Tree};
 use pinion_testkit::disk::{Faults, SimDisk};
 
 use crate::disk::World;
@@ -26,7 +26,7 @@ fn compactions_keep_a_version_until_its_snapshot_is_dropped() {
     (1..=3).for_each(|at| tree.put(b"k", hash, Timestamp(at), Cell::Inline(b"v")));
     let snapshot = tree.snapshot(Timestamp(1));
     tree.set_safe_point(Timestamp(9));
-    tree.seal(Boundary { index: pinion_wal::LogIndex(1), ..Boundary::default() });
+    tree.seal(FlushPoint { index: pinion_wal::LogIndex(1), ..FlushPoint::default() });
     world.run();
     let mut has_first_version = || {
         tree.compact();

@@ -2,7 +2,7 @@
 
 use pinion_io::Mono;
 use pinion_io::disk::Driver;
-use pinion_lsm::{Boundary, Cell, Compression, Options, Timestamp, Tree};
+use pinion_lsm::{Cell, Compression, FlushPoint, Options, Timestamp, Tree};
 use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -34,7 +34,7 @@ fn millis(memtable_bytes_max: usize, level0_tables_max: usize, log_bytes: u64) -
             let key = key(number);
             tree.put(&key, Tree::hash(&key), Timestamp(index), Cell::Inline(&[7; ROW_BYTES]));
         }
-        tree.seal(Boundary { index: LogIndex(index), ..Boundary::default() });
+        tree.seal(FlushPoint { index: LogIndex(index), ..FlushPoint::default() });
         let begun = now;
         let mut flushed = None;
         while !tree.is_idle() {
@@ -80,7 +80,7 @@ fn the_background_takes_its_time_while_there_is_room() {
 
 /// O4: beside a log that writes little a table is written in small pieces, without a pause; else at once.
 #[test]
-fn tables_are_written_with_tact_beside_a_log_that_writes_little() {
+fn tables_are_written_with_write_pacing_beside_a_log_that_writes_little() {
     // Every operation of the disk takes a millisecond. Answers those of a flush, and the most bytes in one.
     let flush_beside = |log_bytes: u64| {
         let options = Options { compression: Compression::None, ..Options::default() };
@@ -95,7 +95,7 @@ fn tables_are_written_with_tact_beside_a_log_that_writes_little() {
             world.engine.tick(Mono::default().plus_millis(millis));
             world.engine.note_log_bytes(millis * log_bytes / 1_000);
             if millis == 1_000 {
-                tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+                tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
             }
             let before = tree.metrics().work.written_bytes;
             world.tasks.run_all();

@@ -3,7 +3,7 @@
 use pinion_io::planted::plant;
 use pinion_lsm_testkit::{Report, Workload, crash_points, flipped_bytes, random_operations};
 
-use crate::crew::loss_by_a_failed_loan;
+use crate::compaction_pool::loss_by_a_failed_loan;
 use crate::ingest::loss_of_a_copied_checkpoint;
 use crate::metamorphic::failure;
 use crate::row_cache::stale_row;

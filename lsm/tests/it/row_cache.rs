@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pinion_lsm::{Boundary, Cell, Get, KeyRange, Options, OwnedCell, Probe, Timestamp, Tree, TreeId};
+use pinion_lsm::{Cell, FlushPoint, Get, KeyRange, Options, OwnedCell, Probe, Timestamp, Tree, TreeId};
 use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -29,8 +29,8 @@ impl Rows {
         let mut rows =
             Self { world, tree, model: BTreeMap::new(), now: 0, rng: fastrand::Rng::with_seed(seed) };
         (0..keys).for_each(|number| rows.put(key(number), true));
-        let boundary = rows.boundary();
-        rows.tree.seal(boundary);
+        let flush_point = rows.flush_point();
+        rows.tree.seal(flush_point);
         rows.world.run();
         [0, cache_bytes].into_iter().for_each(|bytes| rows.world.engine.cache().resize(bytes));
         rows
@@ -44,9 +44,9 @@ impl Rows {
         self.model.insert((key, self.now), has_value);
     }
 
-    fn boundary(&mut self) -> Boundary {
+    fn flush_point(&mut self) -> FlushPoint {
         self.now += 1;
-        Boundary { index: LogIndex(self.now), ..Boundary::default() }
+        FlushPoint { index: LogIndex(self.now), ..FlushPoint::default() }
     }
 
     /// One of so many keys, each as likely as the inverse of its rank.
@@ -120,14 +120,14 @@ pub(crate) fn stale_row(seed: u64) -> Option<String> {
                 Ok(())
             }
             100..110 => {
-                let boundary = rows.boundary();
-                rows.tree.seal(boundary);
+                let flush_point = rows.flush_point();
+                rows.tree.seal(flush_point);
                 Ok(())
             }
             110 => {
-                let (to, boundary) =
-                    (u64::from_be_bytes(key).saturating_add(1 << 58).to_be_bytes(), rows.boundary());
-                rows.tree.excise(KeyRange { from: &key, to: Some(&to) }, boundary);
+                let (to, flush_point) =
+                    (u64::from_be_bytes(key).saturating_add(1 << 58).to_be_bytes(), rows.flush_point());
+                rows.tree.excise(KeyRange { from: &key, to: Some(&to) }, flush_point);
                 rows.model.retain(|(other, _), _| !(key..to).contains(other));
                 Ok(())
             }
@@ -227,7 +227,7 @@ fn rows_leave_floors_alone_and_follow_the_budget() {
     for key in &keys {
         quiet.put(key, Tree::hash(key), Timestamp(1), Cell::Inline(&value(*key, 1)));
     }
-    quiet.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+    quiet.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
     rows.world.run();
     keys.iter().for_each(|key| drop(rows.world.get(&quiet, key, 1)));
     rows.missed(100_000, |rows| rows.skewed(KEYS));
@@ -268,15 +268,15 @@ fn a_view_uses_cached_rows_only_while_its_tables_are_current() {
     const KEYS: u64 = 10_000;
     let mut rows = Rows::new(1, KEYS, 128 << 10);
     rows.missed(5_000, |rows| rows.skewed(KEYS));
-    let (view, then, boundary) = (rows.tree.view(Timestamp::MAX), rows.now, rows.boundary());
+    let (view, then, flush_point) = (rows.tree.view(Timestamp::MAX), rows.now, rows.flush_point());
     let seen = |key: [u8; 8]| view.get(&key, Tree::hash(&key), |at, _| at.0);
     let cached = Vec::from_iter((0..200).map(key).filter(|&key| matches!(rows.ask(key, then), Ok(None))));
     assert!(cached.len() > 100 && cached.iter().all(|&key| matches!(seen(key), Get::Found(_))));
 
-    rows.tree.seal(boundary);
+    rows.tree.seal(flush_point);
     cached.iter().for_each(|&key| rows.put(key, true));
-    let boundary = rows.boundary();
-    rows.tree.seal(boundary);
+    let flush_point = rows.flush_point();
+    rows.tree.seal(flush_point);
     rows.world.run();
     rows.missed(5_000, |rows| rows.skewed(KEYS));
     assert!(!cached.iter().any(|&key| matches!(seen(key), Get::Found(at) if at > then)));

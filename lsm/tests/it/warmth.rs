@@ -1,7 +1,7 @@
 //! What readers have in the cache stays there while tables are replaced.
 
 use pinion_io::disk::OpKind;
-use pinion_lsm::{Boundary, Cell, Get, Options, Timestamp, Tree};
+use pinion_lsm::{Cell, FlushPoint, Get, Options, Timestamp, Tree};
 use pinion_testkit::disk::{Fault, Faults, Rule, SimDisk};
 use pinion_wal::LogIndex;
 
@@ -49,7 +49,7 @@ fn rows_that_were_read_in_memory_stay_in_the_cache() {
             let key = number.to_be_bytes();
             tree.put(&key, Tree::hash(&key), Timestamp(index), Cell::Inline(&[7; 1 << 10]));
         }
-        tree.seal(Boundary { index: LogIndex(index), ..Boundary::default() });
+        tree.seal(FlushPoint { index: LogIndex(index), ..FlushPoint::default() });
     };
     // More than is kept of new rows because nobody needs the room.
     put(0..CACHED, 1);
@@ -91,7 +91,7 @@ fn scattered_rows_stay_in_the_cache_through_compactions() {
         for key in (index % 5..12_000).step_by(5).map(u64::to_be_bytes) {
             tree.put(&key, Tree::hash(&key), Timestamp(index), Cell::Inline(&[7; 20]));
         }
-        tree.seal(Boundary { index: LogIndex(index), ..Boundary::default() });
+        tree.seal(FlushPoint { index: LogIndex(index), ..FlushPoint::default() });
         tree.set_safe_point(Timestamp(index));
         world.run();
         assert!(index > 1 || read.clone().all(is_cached), "new rows are kept");

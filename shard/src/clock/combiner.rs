@@ -17,8 +17,8 @@ use pinion_io::{Mono, planted};
 use pinion_state::CoreId;
 use pinion_state::limits::ASK_AGAIN_MS;
 
+use super::allocator::Issued;
 use super::fetched::Range;
-use super::word::Issued;
 
 /// A core needs `count` timestamps for work that had arrived by `at`.
 #[derive(Clone, Copy, Debug)]

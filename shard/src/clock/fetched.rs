@@ -12,7 +12,7 @@ use pinion_state::CoreId;
 use pinion_state::limits::TIME_AGE_MS_MAX;
 
 use super::Combiner;
-use super::word::{Issued, NoTime};
+use super::allocator::{Issued, NoTime};
 
 /// The timestamps that one core needs, and those that it has.
 #[derive(Debug, Default)]

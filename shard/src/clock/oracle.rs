@@ -9,7 +9,7 @@ use pinion_lsm::Timestamp;
 use pinion_state::Now;
 use pinion_state::limits::{CEILING_RENEWAL_MS, CEILING_WINDOW_MS, CLOCK_ANCHOR_MS, CLOCK_STEP_MS_MAX};
 
-use super::word::{Anchor, Grant, Rate, Word};
+use super::allocator::{Anchor, Grant, Rate, TimestampAllocator};
 
 /// What the clock group replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Stored {
 
 /// See the module page.
 pub struct Oracle {
-    word: Arc<Word>,
+    allocator: Arc<TimestampAllocator>,
     leading: Option<Leading>,
     gap_ms: i64,
 }
@@ -64,14 +64,14 @@ struct Leading {
 impl Oracle {
     /// An oracle that does not lead.
     #[must_use]
-    pub const fn new(word: Arc<Word>) -> Self {
-        Self { word, leading: None, gap_ms: 0 }
+    pub const fn new(allocator: Arc<TimestampAllocator>) -> Self {
+        Self { allocator, leading: None, gap_ms: 0 }
     }
 
     /// The word it publishes.
     #[must_use]
-    pub const fn word(&self) -> &Arc<Word> {
-        &self.word
+    pub const fn allocator(&self) -> &Arc<TimestampAllocator> {
+        &self.allocator
     }
 
     /// This replica leads and has applied an entry of its own term: `stored` is what every predecessor left.
@@ -79,7 +79,7 @@ impl Oracle {
         let millis = stored.resume_ms(now.wall_ms);
         let anchor = Anchor { mono: now.mono, unix_nanos: millis * 1_000_000, rate: Rate::Even };
         let floor = if planted::is("oracle-forgets-the-ceiling") { Timestamp::ZERO } else { stored.ceiling };
-        self.word.raise(floor);
+        self.allocator.raise(floor);
         self.leading = Some(Leading {
             stored,
             granting: false,
@@ -93,7 +93,7 @@ impl Oracle {
     /// This replica leads no more.
     pub fn step_down(&mut self) {
         if self.leading.take().is_some() {
-            self.word.revoke();
+            self.allocator.revoke();
         }
     }
 
@@ -123,13 +123,13 @@ impl Oracle {
         let extended = lease_end != leading.lease_end;
         leading.lease_end = lease_end;
         if leading.granting && (moved || extended) {
-            self.word.publish(leading.grant());
+            self.allocator.publish(leading.grant());
         }
-        let due = leading.proposed.is_none() && leading.is_renewal_due(now.mono, self.word.next());
+        let due = leading.proposed.is_none() && leading.is_renewal_due(now.mono, self.allocator.next());
         due.then(|| {
             leading.proposed = Some(now.mono);
             let time_ms = leading.anchor.millis_at(now.mono);
-            let base = Timestamp::from_millis(time_ms).max(self.word.next());
+            let base = Timestamp::from_millis(time_ms).max(self.allocator.next());
             // It always rises: it is also the timestamp of the entry that carries it.
             let ceiling = base.plus(CEILING_WINDOW_MS << 16).max(leading.stored.ceiling.plus(1));
             let time_ms = (time_ms + CEILING_WINDOW_MS).max(leading.stored.time_ms);
@@ -146,9 +146,9 @@ impl Oracle {
             leading.proposed = None;
             leading.renewed = Some(now);
             leading.granting = true;
-            self.word.publish(leading.grant());
+            self.allocator.publish(leading.grant());
         } else {
-            self.word.raise(stored.ceiling);
+            self.allocator.raise(stored.ceiling);
         }
     }
 
@@ -239,13 +239,13 @@ mod tests {
     fn a_new_oracle_starts_above_every_earlier_ceiling() {
         let earlier = Stored { ceiling: Timestamp::from_millis(53_000), time_ms: 49_000 };
         let mut oracle = leading(earlier);
-        let word = oracle.word().clone();
-        assert_eq!(word.take(1, Mono(0)), Err(super::super::NoTime::Lease));
+        let allocator = oracle.allocator().clone();
+        assert_eq!(allocator.take(1, Mono(0)), Err(super::super::NoTime::Lease));
         let proposed = oracle.turn(at(0, 50_000), Mono(u64::MAX)).unwrap();
-        assert!(word.take(1, Mono(0)).is_err(), "a proposal is not a grant");
+        assert!(allocator.take(1, Mono(0)).is_err(), "a proposal is not a grant");
         assert_eq!(oracle.turn(at(1, 50_001), Mono(u64::MAX)), None, "one proposal at a time");
         oracle.applied(proposed, true, Mono(1_000_000));
-        let issued = word.take(1, Mono(1_000_000)).unwrap();
+        let issued = allocator.take(1, Mono(1_000_000)).unwrap();
         assert!(issued.base >= earlier.ceiling && issued.base < proposed.ceiling);
         assert_eq!(issued.time_ms, 50_001, "a ceiling does not move the time");
     }
@@ -256,26 +256,26 @@ mod tests {
         let mut oracle = leading(Stored::default());
         let first = renew(&mut oracle, at(0, 50_000));
         assert_eq!(first.ceiling.millis(), 53_000);
-        let word = oracle.word().clone();
+        let allocator = oracle.allocator().clone();
         assert_eq!(oracle.turn(at(500, 50_500), Mono(u64::MAX)), None);
         assert!(oracle.turn(at(1_000, 51_000), Mono(u64::MAX)).is_some(), "renewed every second");
-        assert!(word.take(1, at(2_900, 0).mono).is_ok());
-        assert!(word.take(1, at(3_100, 0).mono).is_err());
+        assert!(allocator.take(1, at(2_900, 0).mono).is_ok());
+        assert!(allocator.take(1, at(3_100, 0).mono).is_err());
         oracle.step_down();
-        assert!(word.take(1, at(1, 0).mono).is_err());
+        assert!(allocator.take(1, at(1, 0).mono).is_err());
     }
 
     /// T6: a small step is followed at once, a large one slowly, a step back not at all; the gap is reported.
     #[test]
     fn a_mistaken_wall_clock_is_followed_slowly_and_never_back() {
         let mut oracle = leading(Stored::default());
-        let word = oracle.word().clone();
+        let allocator = oracle.allocator().clone();
         let mut before = 0;
         let mut time = |oracle: &mut Oracle, mono_ms: u64, wall_ms: u64| {
             if let Some(stored) = oracle.turn(at(mono_ms, wall_ms), Mono(u64::MAX)) {
                 oracle.applied(stored, true, at(mono_ms, 0).mono);
             }
-            let time = word.time_ms(at(mono_ms, 0).mono).unwrap();
+            let time = allocator.time_ms(at(mono_ms, 0).mono).unwrap();
             assert!(time >= before);
             before = time;
             time
@@ -299,7 +299,7 @@ mod tests {
         for (floor_ms, start_ms) in [(70_000, 70_000), (53_500, 50_500), (53_000, 50_000), (10_000, 50_000)] {
             let mut oracle = leading(Stored { ceiling: Timestamp::ZERO, time_ms: floor_ms });
             renew(&mut oracle, at(0, 50_000));
-            assert_eq!(oracle.word().time_ms(Mono(0)), Some(start_ms));
+            assert_eq!(oracle.allocator().time_ms(Mono(0)), Some(start_ms));
         }
     }
 
@@ -311,7 +311,7 @@ mod tests {
             let mut oracle = Oracle::new(Arc::default());
             oracle.lead(at(0, wall_ms), stored);
             stored = renew(&mut oracle, at(0, wall_ms));
-            assert_eq!(oracle.word().time_ms(Mono(0)), Some(wall_ms));
+            assert_eq!(oracle.allocator().time_ms(Mono(0)), Some(wall_ms));
         }
     }
 
@@ -320,11 +320,11 @@ mod tests {
     fn heavy_use_renews_the_ceiling_early() {
         let mut oracle = leading(Stored::default());
         renew(&mut oracle, at(0, 50_000));
-        let word = oracle.word().clone();
+        let allocator = oracle.allocator().clone();
         assert_eq!(oracle.turn(at(10, 50_010), Mono(u64::MAX)), None);
-        word.take(2_000 << 16, at(10, 0).mono).unwrap();
+        allocator.take(2_000 << 16, at(10, 0).mono).unwrap();
         let next = renew(&mut oracle, at(11, 50_011));
         assert!(next.ceiling.millis() >= 55_000);
-        word.take(2_000 << 16, at(11, 0).mono).unwrap();
+        allocator.take(2_000 << 16, at(11, 0).mono).unwrap();
     }
 }

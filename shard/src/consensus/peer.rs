@@ -70,7 +70,7 @@ impl Frame {
             | Said::Vouch(Vouch { from, .. })
             | Said::Rest(Rest { from, .. }) => from.node(),
             Said::Ask(Ask { node, .. })
-            | Said::Pulse(Pulse { node, .. })
+            | Said::Liveness(Liveness { node, .. })
             | Said::Seek(_, node)
             | Said::Note(node, _) => *node,
             Said::Staged { from, .. } => from.node(),
@@ -94,7 +94,7 @@ impl Frame {
             | Said::Rest(Rest { group, .. }) => layout.core_of(*group),
             Said::Heartbeats(_) => return None,
             Said::Ask(_) => layout.core_of(CLOCK_GROUP),
-            Said::Pulse(_) | Said::Note(..) => layout.core_of(CATALOG_GROUP),
+            Said::Liveness(_) | Said::Note(..) => layout.core_of(CATALOG_GROUP),
             Said::Grant(grant) => grant.core,
         })
     }
@@ -147,14 +147,14 @@ pub enum Said {
     /// Between a leader that nobody asks for anything, and its followers.
     Rest(Rest),
     /// A core is alive.
-    Pulse(Pulse),
+    Liveness(Liveness),
     /// From a leader to a member without a replica.
     Notice(Notice),
     /// The answer to a lasting notice.
     Receipt(Receipt),
     /// A member asks who leads a group.
     Seek(GroupId, NodeId),
-    /// From a node to the leader of the catalog: a [note](crate::register::board::Note), as JSON.
+    /// From a node to the leader of the catalog: a [note](crate::cluster_view::board::Note), as JSON.
     Note(NodeId, Bytes),
     /// From a replica to its leader: the rows of a hand-over are durable here, and ready to be adopted.
     Staged { group: GroupId, from: ReplicaId, job: u64 },
@@ -239,13 +239,13 @@ pub struct Rest {
     /// The last entry of all replicas.
     pub last: LogIndex,
     /// What tells that the leader is alive.
-    pub pulse: Pulse,
+    pub liveness: Liveness,
     pub agrees: bool,
 }
 
 /// A core of a node, since it was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Pulse {
+pub struct Liveness {
     pub node: NodeId,
     pub core: CoreId,
     /// Another one after each start.
@@ -338,7 +338,7 @@ impl Said {
             | Self::Ask(_)
             | Self::Grant(_)
             | Self::Rest(_)
-            | Self::Pulse(_)
+            | Self::Liveness(_)
             | Self::Notice(_)
             | Self::Staged { .. }
             | Self::Receipt(_)

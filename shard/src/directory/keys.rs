@@ -4,7 +4,7 @@
 //! must stop them first.
 
 use pinion_io::disk::Disk;
-use pinion_lsm::copy::{boundary, hold_keys};
+use pinion_lsm::copy::{flush_point, hold_keys};
 use pinion_lsm::survey::tree_named;
 use pinion_lsm::{OpenError, TreeId};
 use pinion_state::catalog::Checkpoint;
@@ -33,7 +33,7 @@ pub(crate) async fn hold_for_checkpoints(
 /// caller's own reads.
 pub(crate) async fn check_all(disk: &Disk, names: &[String]) -> Result<(), MissingKey> {
     for tree in names.iter().filter_map(|name| tree_named(name)) {
-        if let Err(error @ OpenError::Key { .. }) = boundary(disk, tree).await {
+        if let Err(error @ OpenError::Key { .. }) = flush_point(disk, tree).await {
             return Err((GroupId(tree.0), error));
         }
     }

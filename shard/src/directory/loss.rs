@@ -15,7 +15,7 @@
 use std::fmt;
 
 use pinion_io::disk::{Cause, Disk, DiskError};
-use pinion_lsm::{Boundary, Engine, TreeId};
+use pinion_lsm::{Engine, FlushPoint, TreeId};
 use pinion_state::{BoxFuture, CATALOG_GROUP, CLOCK_GROUP, Layout, NodeId, State};
 use pinion_wal::{
     Damage, GroupId, HardState, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Term, Wal,
@@ -209,9 +209,9 @@ pub(crate) async fn is_replicated(disk: &Disk, layout: &Layout, group: GroupId) 
     const DATA_GROUPS_ASKED: usize = 4;
     let others = layout.data_groups().into_iter().take(DATA_GROUPS_ASKED);
     for group in [group, CATALOG_GROUP, CLOCK_GROUP].into_iter().chain(others) {
-        let state = match pinion_lsm::copy::boundary(disk, TreeId(group.0)).await {
+        let state = match pinion_lsm::copy::flush_point(disk, TreeId(group.0)).await {
             Err(pinion_lsm::OpenError::Disk(error)) if error.cause != Cause::NotFound => return Err(error),
-            boundary => boundary.ok().and_then(|boundary| State::decode(&boundary.state).ok()),
+            flush_point => flush_point.ok().and_then(|flush_point| State::decode(&flush_point.state).ok()),
         };
         let configuration = state.and_then(|state| state.configuration);
         let began_alone =
@@ -271,7 +271,7 @@ async fn home(
 fn keep(
     wal: &mut Wal,
     group: GroupId,
-    rows: &Boundary,
+    rows: &FlushPoint,
     found: &RecoveredGroup,
 ) -> Result<Accepted, LossError> {
     let before = LogIndex(found.first.0 - 1);
@@ -293,7 +293,7 @@ fn keep(
 }
 
 /// Brings a group that no record is left of back to the log, where its rows end.
-fn found_anew(wal: &mut Wal, group: GroupId, rows: &Boundary) {
+fn found_anew(wal: &mut Wal, group: GroupId, rows: &FlushPoint) {
     let hard_state = HardState { term: Term(rows.term.0), vote: 0, commit: rows.index };
     wal.adopt(group, HomeEpoch(1), hard_state, rows.index.next(), rows.term);
     wal.adopted(group);

@@ -15,7 +15,7 @@ use pinion_state::layout::{self, LayoutError};
 use pinion_state::{BoxFuture, CoreId, Layout};
 use pinion_wal::{Damage, EntryRef, GroupId, HomeEpoch, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 
-use crate::register::starts;
+use crate::cluster_view::starts;
 
 /// A directory whose files are being removed begins so.
 const DROPPED: &str = "dropped-log-";

@@ -4,7 +4,7 @@
 //! was lost. Either it is still the first record, or it has the vote [`VACATED`].
 
 use pinion_io::disk::{Cause, Disk};
-use pinion_lsm::{Boundary, Engine, OpenError, TreeId};
+use pinion_lsm::{Engine, FlushPoint, OpenError, TreeId};
 use pinion_state::{Configuration, FIRST_DATA_GROUP, Layout, State};
 use pinion_wal::{GroupId, LogIndex, RecoveredGroup, Term};
 
@@ -30,10 +30,10 @@ pub(crate) fn needs_no_tree(layout: &Layout, group: GroupId, log: &RecoveredGrou
 }
 
 /// The boundary of a tree that lacks the rows up to `last`, because its replica was removed.
-pub(crate) fn hollow_boundary(last: LogPoint, configuration: Option<Configuration>) -> Boundary {
+pub(crate) fn hollow_flush_point(last: LogPoint, configuration: Option<Configuration>) -> FlushPoint {
     let mut state = State::default();
     (state.configuration, state.copied, state.hollow) = (configuration, true, true);
-    Boundary { index: last.index, term: last.term, state: state.encode() }
+    FlushPoint { index: last.index, term: last.term, state: state.encode() }
 }
 
 /// Deletes the tree of a group, if there is one, and what snapshots and earlier attempts have left.

@@ -6,14 +6,14 @@
 //! that acknowledges the entry, so a leader never sees the acknowledgement alone.
 
 use pinion_io::planted;
-use pinion_state::apply::Step;
+use pinion_state::apply::HandOverStep;
 use pinion_wal::LogIndex;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::{Event, Group, Rows};
 
 fn is_adoption(data: &[u8]) -> bool {
-    matches!(Step::of_entry(data), Some(Step::Adopt { .. }))
+    matches!(HandOverStep::of_entry(data), Some(HandOverStep::Adopt { .. }))
 }
 
 /// The last `Adopt` among the entries of a recovered log, or 0.

@@ -33,7 +33,7 @@ use locks::Request;
 use pinion_io::Mono;
 use pinion_io::planted;
 use pinion_lsm::Timestamp;
-use pinion_state::transaction::{AppendedRows, LentRows, Standing, TransactionId};
+use pinion_state::transaction::{AppendedRows, LentRows, RecordState, TransactionId};
 use pinion_state::{BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo};
 use pinion_wal::LogIndex;
 pub(crate) use spills::StepLocks;
@@ -423,8 +423,8 @@ impl Group {
 
     fn restore_prepared(&mut self, now: Mono) {
         let open = self.machine.apply.state().transactions.open.iter();
-        let prepared = open.filter_map(|(id, standing)| {
-            let Standing::Prepared { positions, .. } = standing else { return None };
+        let prepared = open.filter_map(|(id, record_state)| {
+            let RecordState::Prepared { positions, .. } = record_state else { return None };
             let keys = KeySet::of_positions(positions.as_ref().map(|positions| positions.iter().copied()));
             let stage = Stage::Logged { batch: BatchNumber(0), index: LogIndex(0) };
             // It may have spilled rows under an earlier leader.

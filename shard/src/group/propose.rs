@@ -6,7 +6,7 @@ use pinion_lsm::Timestamp;
 use pinion_state::{RangeId, Replies, ReplyError, Stamp};
 use pinion_wal::LogIndex;
 
-use super::waiting::{BatchNumber, Place, Point};
+use super::waiting::{BatchLocation, BatchNumber, Point};
 use super::{Group, Moment, Pending, Proposed, refuse};
 use crate::clock::{Issued, NoTime};
 use crate::consensus::node::NotLeader;
@@ -45,7 +45,7 @@ impl Group {
         let mut commands = 0;
         let mut batches = 0;
         // Timestamps that were fetched are no good for what came after they were asked for.
-        let issues = moment.word.issues(moment.mono);
+        let issues = moment.allocator.issues(moment.mono);
         let fits = |count, since| issues || moment.fetched.has(count, since);
         let goes_out = |first: &Pending| fits(first.batch.count().into(), first.since);
         let goes_out = self.pending.front().is_some_and(goes_out);
@@ -72,7 +72,7 @@ impl Group {
             pending.batch.stamp_at(level, &Stamp { base: next, time_ms, range, range_version });
             let count = u64::from(pending.batch.count());
             let last = Point { index, at: Timestamp(next.0 + count - 1), time_ms };
-            self.last_place = Place::Entry { base: next, last };
+            self.last_place = BatchLocation::Entry { base: next, last };
             self.waiting.place(pending.number, self.last_place);
             next = next.plus(count);
         }
@@ -106,7 +106,7 @@ impl Group {
 
     /// Timestamps of this node's oracle, or of another's that were asked for after the work came, and after this replica became ready.
     fn issue(&self, moment: &Moment<'_>, count: u64, since: Mono) -> Result<Issued, NoTime> {
-        match moment.word.take(count, moment.mono) {
+        match moment.allocator.take(count, moment.mono) {
             Err(NoTime::Lease) => {
                 moment.fetched.take(count, since.max(self.ready_since.unwrap_or(moment.mono)))
             }

@@ -30,9 +30,9 @@ use super::Group;
 
 /// Whether a replica has stopped, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ReplicaHealth {
     /// It serves, or will as soon as it leads and has applied an entry of its own term.
-    Sound,
+    Healthy,
     /// Acknowledged records of its log are damaged, or rows that no peer has: it refuses to serve.
     Damaged(String),
     /// An entry cannot be executed: this replica has stopped.
@@ -45,8 +45,8 @@ enum Phase {
     Running,
     /// A snapshot is replacing its rows. It ignores all messages meanwhile.
     Installing,
-    /// It only tracks the leader, until the process ends. The standing is never `Sound`.
-    Stopped(Box<Standing>),
+    /// It only tracks the leader, until the process ends. The standing is never `Healthy`.
+    Stopped(Box<ReplicaHealth>),
 }
 
 /// The condition of a replica's key-value data.
@@ -86,9 +86,12 @@ pub struct ReplicaState {
 
 impl ReplicaState {
     /// The state in which recovery has found a replica.
-    pub fn opened(standing: Standing, rows: Rows) -> Self {
-        let phase =
-            if standing == Standing::Sound { Phase::Running } else { Phase::Stopped(standing.into()) };
+    pub fn opened(replica_health: ReplicaHealth, rows: Rows) -> Self {
+        let phase = if replica_health == ReplicaHealth::Healthy {
+            Phase::Running
+        } else {
+            Phase::Stopped(replica_health.into())
+        };
         Self { phase, rows }
     }
 
@@ -109,7 +112,7 @@ impl ReplicaState {
                 *self = Self { phase: Phase::Running, rows: if is_empty { Vacated } else { Adopting } };
             }
             (Event::Halted(why), Phase::Running, _) => {
-                self.phase = Phase::Stopped(Standing::Halted(why).into())
+                self.phase = Phase::Stopped(ReplicaHealth::Halted(why).into())
             }
             (event, ..) => panic!("{event:?} cannot occur in {self:?}"),
         }
@@ -119,8 +122,12 @@ impl ReplicaState {
         self.rows
     }
 
-    pub fn standing(&self) -> &Standing {
-        if let Phase::Stopped(standing) = &self.phase { standing } else { &Standing::Sound }
+    pub fn replica_health(&self) -> &ReplicaHealth {
+        if let Phase::Stopped(replica_health) = &self.phase {
+            replica_health
+        } else {
+            &ReplicaHealth::Healthy
+        }
     }
 
     /// Whether it takes part in its group.
@@ -154,7 +161,7 @@ impl ReplicaState {
     pub fn refusal(&self) -> Option<ReplyError> {
         match &self.phase {
             Phase::Running | Phase::Installing => self.lacks_rows().then_some(ReplyError::TryAgain),
-            Phase::Stopped(standing) if matches!(**standing, Standing::Damaged(_)) => {
+            Phase::Stopped(replica_health) if matches!(**replica_health, ReplicaHealth::Damaged(_)) => {
                 Some(ReplyError::Damaged)
             }
             Phase::Stopped(_) => Some(ReplyError::ReadOnly),
@@ -208,7 +215,7 @@ mod tests {
     use super::*;
 
     fn after(events: &[Event]) -> ReplicaState {
-        let mut state = ReplicaState::opened(Standing::Sound, Rows::Complete);
+        let mut state = ReplicaState::opened(ReplicaHealth::Healthy, Rows::Complete);
         events.iter().for_each(|event| state.handle(event.clone()));
         state
     }

@@ -65,8 +65,8 @@ fn machine(late: &Late) -> (Machine, Tasks) {
     let spawner = tasks.spawner();
     let engine = Engine::new(disk.clone(), spawner.clone(), Cache::new(0), pinion_lsm::Options::default());
     let opened = block_on(&disk, &mut sim, Some(&mut tasks), engine.open_tree(TreeId(16)));
-    let (tree, boundary) = opened.expect("the disk is sound");
-    let apply = Apply::open(tree, &boundary, Lanes::default(), spawner.clone()).expect("a fresh tree");
+    let (tree, flush_point) = opened.expect("the disk is sound");
+    let apply = Apply::open(tree, &flush_point, Lanes::default(), spawner.clone()).expect("a fresh tree");
     (Machine::new(apply, spawner, late.clone()), tasks)
 }
 
@@ -96,10 +96,10 @@ fn write_a_key(machine: &mut Machine) {
     apply(machine, set, Kind::Commands);
 }
 
-fn moment<'a>(mono: Mono, word: &'a Word, fetched: &'a Fetched) -> Moment<'a> {
+fn moment<'a>(mono: Mono, allocator: &'a TimestampAllocator, fetched: &'a Fetched) -> Moment<'a> {
     Moment {
         mono,
-        word,
+        allocator,
         fetched,
         entry_bytes_max: 1 << 20,
         wait_ms_max: 2_000,
@@ -118,7 +118,7 @@ fn no_read_looks_below_the_safe_point() {
     let mut group = Group::new(GroupId(16), leader(), Configuration::default(), machine);
     group.stranded = true;
     let last = Point { index: LogIndex(2), at: Timestamp(200), time_ms: 0 };
-    group.last_place = Place::Entry { base: last.at, last };
+    group.last_place = BatchLocation::Entry { base: last.at, last };
     let mut builder = BatchBuilder::default();
     builder.push(&Command::IncrBy { key: Key::new(b"k"), delta: 1 });
     group.enqueue(builder.finish(Kind::Commands, Origin::default()), Mono(0));
@@ -135,7 +135,7 @@ fn no_read_looks_below_the_safe_point() {
     group.refuse_pending(Mono(1), ReplyError::Overloaded, &mut nobody);
     let mut replies = Vec::new();
     let mut out = |_, reply: Reply<'_>| replies.push(OwnedReply::from(reply));
-    group.publish(&moment(Mono(1), &Word::new(), &Fetched::default()), 0, &mut out);
+    group.publish(&moment(Mono(1), &TimestampAllocator::new(), &Fetched::default()), 0, &mut out);
     assert_eq!(
         replies,
         [OwnedReply::Plain(Reply::Error(ReplyError::TryAgain)), OwnedReply::Bulk(b"v".to_vec())]
@@ -176,8 +176,8 @@ fn a_batch_outlives_a_leadership_that_ended_unnoticed() {
     let mut group = Group::new(GroupId(16), leader(), Configuration::default(), machine);
     group.own_entry = Some(LogIndex(0));
 
-    let (word, fetched) = (Word::new(), Fetched::default());
-    word.publish(Grant {
+    let (allocator, fetched) = (TimestampAllocator::new(), Fetched::default());
+    allocator.publish(Grant {
         lease_end: Mono(u64::MAX),
         ceiling: Timestamp::from_millis(4_000),
         time_ms_max: 4_000,
@@ -192,7 +192,7 @@ fn a_batch_outlives_a_leadership_that_ended_unnoticed() {
     let mut replies = Vec::new();
     let mut out = |_, reply: Reply<'_>| replies.push(OwnedReply::from(reply));
     for millis in [0, 3_000] {
-        group.propose(&moment(Mono(millis * 1_000_000), &word, &fetched), &mut out);
+        group.propose(&moment(Mono(millis * 1_000_000), &allocator, &fetched), &mut out);
     }
     assert_eq!(replies, [OwnedReply::Plain(Reply::Error(ReplyError::TryAgain))]);
     assert!(!group.is_waiting());
@@ -229,10 +229,10 @@ fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
         });
         let last = LogIndex(if is_batch { 4 } else { 3 });
         let last = Point { index: last, at: Timestamp(last.0 * 100), time_ms };
-        group.last_place = Place::Entry { base: last.at, last };
+        group.last_place = BatchLocation::Entry { base: last.at, last };
 
-        let (word, fetched, mut replies) = (Word::new(), Fetched::default(), Vec::new());
-        let moment = Moment { is_alone: false, ..moment(Mono(1), &word, &fetched) };
+        let (allocator, fetched, mut replies) = (TimestampAllocator::new(), Fetched::default(), Vec::new());
+        let moment = Moment { is_alone: false, ..moment(Mono(1), &allocator, &fetched) };
         let mut out = |_, reply: Reply<'_>| replies.push(OwnedReply::from(reply));
         let to = ReplyTo { core: pinion_state::CoreId(0), slot: 0, index: 0 };
         let read = group.machine.apply.prepare(Read::Get { key });

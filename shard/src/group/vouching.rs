@@ -71,7 +71,7 @@ impl Group {
             let (epoch, is_fenced) = (tenure.epoch, tenure.fence.is_some());
             // A timestamp that is taken now could be younger than the lease, if this turn was paused.
             let before = |time_ms| Timestamp(Timestamp::from_millis(time_ms).0.saturating_sub(1));
-            let issued = moment.word.time_ms(now).map_or(moment.fetched.newest(), before);
+            let issued = moment.allocator.time_ms(now).map_or(moment.fetched.newest(), before);
             let vouch = Vouch {
                 group: self.id,
                 from: self.node.replica(),

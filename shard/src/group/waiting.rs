@@ -43,7 +43,7 @@ pub(crate) struct Point {
 
 /// Where a batch went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum BatchLocation {
     /// Into the entry of `last`, with these timestamps.
     Entry {
         /// Of its first command.
@@ -58,7 +58,7 @@ pub(crate) enum Place {
     },
 }
 
-impl Place {
+impl BatchLocation {
     /// The place of a batch that is refused after one that went here.
     pub const fn refused_after(self) -> Self {
         match self {
@@ -109,7 +109,7 @@ pub(crate) struct Wait {
     /// The command of it that the read must not see.
     pub position: Option<u32>,
     /// Where the batch went, if that is known.
-    pub placed: Option<Place>,
+    pub placed: Option<BatchLocation>,
     /// The snapshot that the reader chose, if it did.
     pub at: Option<Timestamp>,
 }
@@ -118,7 +118,7 @@ pub(crate) struct Wait {
 struct Waiting {
     batch: BatchNumber,
     position: Option<u32>,
-    placed: Option<Place>,
+    placed: Option<BatchLocation>,
     at: Option<Timestamp>,
     to: ReplyTo,
     since: Mono,
@@ -197,7 +197,7 @@ impl WaitingReads {
     /// A read that waits for an unapplied batch keeps the time of that batch. Later reads that do not
     /// wait are judged by no newer time until the batch is applied.
     pub fn await_time(&mut self, applied: LogIndex) {
-        let is_applied = |place: Place| place.point(None).is_none_or(|point| point.index <= applied);
+        let is_applied = |place: BatchLocation| place.point(None).is_none_or(|point| point.index <= applied);
         if let Some(last) = self.queue.back_mut()
             && last.position.is_none()
             && last.placed.is_some_and(is_applied)
@@ -217,7 +217,7 @@ impl WaitingReads {
     }
 
     /// Tells where `batch` went. Batches are placed in order.
-    pub fn place(&mut self, batch: BatchNumber, place: Place) {
+    pub fn place(&mut self, batch: BatchNumber, place: BatchLocation) {
         while let Some(waiting) = self.queue.get_mut(self.placed)
             && waiting.batch <= batch
         {
@@ -294,7 +294,13 @@ mod tests {
         Some((due.to.index, due.point.map(|point| point.at.0)))
     }
 
-    fn push(reads: &mut WaitingReads, index: u8, batch: u64, position: Option<u32>, placed: Option<Place>) {
+    fn push(
+        reads: &mut WaitingReads,
+        index: u8,
+        batch: u64,
+        position: Option<u32>,
+        placed: Option<BatchLocation>,
+    ) {
         let name = [index; 3];
         let read = Read::Get { key: Key::new(&name) };
         let wait = Wait { batch: BatchNumber(batch), position, placed, at: None };
@@ -304,7 +310,7 @@ mod tests {
     #[test]
     fn reads_wait_for_their_batch_and_see_what_stands_before_them_in_it() {
         let mut reads = WaitingReads::default();
-        let entry = |index, base| Place::Entry {
+        let entry = |index, base| BatchLocation::Entry {
             base: Timestamp(base),
             last: Point { index: LogIndex(index), at: Timestamp(base + 9), time_ms: base },
         };
@@ -334,8 +340,8 @@ mod tests {
     #[test]
     fn overdue_reads_are_given_up_in_order() {
         let mut reads = WaitingReads::default();
-        push(&mut reads, 1, 0, None, Some(Place::Refused { before: None }));
-        push(&mut reads, 2, 0, None, Some(Place::Refused { before: None }));
+        push(&mut reads, 1, 0, None, Some(BatchLocation::Refused { before: None }));
+        push(&mut reads, 2, 0, None, Some(BatchLocation::Refused { before: None }));
         assert_eq!(reads.next_overdue(Mono(2)), Some(to(1)));
         assert_eq!(reads.next_overdue(Mono(2)), None);
         assert_eq!(due(&mut reads, 0), Some((2, None)));

@@ -19,9 +19,9 @@ use pinion_state::{CATALOG_GROUP, NodeId};
 use pinion_wal::LogIndex;
 
 use super::Groups;
+use crate::cluster_view::accounts::Import;
+use crate::cluster_view::board::{LeaseAnswer, LeaseRequest, Note};
 use crate::consensus::peer::{Outgoing, Said, Urgency};
-use crate::register::accounts::Import;
-use crate::register::board::{LeaseAnswer, LeaseRequest, Note};
 
 /// How long a node relies on a lease. Its clock may be slower than the leader's.
 const HELD_MS: u64 = ACCOUNT_LEASE_MS * (100 - CLOCK_DRIFT_PERCENT_MAX) / (100 + CLOCK_DRIFT_PERCENT_MAX);
@@ -96,7 +96,7 @@ impl Groups {
     /// Publishes the accounts that core 0 has found at its start.
     pub(super) fn open_accounts(&mut self) {
         if self.applied_accounts().is_some() {
-            self.env.peers.register.accounts.require_lease();
+            self.env.peers.cluster_view.accounts.require_lease();
         }
         self.publish_accounts();
         self.end_service_without_lease();
@@ -108,7 +108,7 @@ impl Groups {
             known.is_none_or(|known| known.version <= applied.version && !Arc::ptr_eq(known, applied))
         };
         if let Some(accounts) = self.applied_accounts().filter(is_new).cloned() {
-            let shared = &self.env.peers.register.accounts;
+            let shared = &self.env.peers.cluster_view.accounts;
             if accounts.is_everywhere {
                 shared.require_lease();
             }
@@ -123,21 +123,21 @@ impl Groups {
     /// While a running cluster begins to share its users, a node serves on until its first lease. It confirms no
     /// version before that.
     fn end_service_without_lease(&self) {
-        let register = &self.env.peers.register;
-        let may_be_shared = self.keeper.published.is_some() || register.level() >= Level::ACCOUNTS;
+        let cluster_view = &self.env.peers.cluster_view;
+        let may_be_shared = self.keeper.published.is_some() || cluster_view.level() >= Level::ACCOUNTS;
         if !self.env.peers.has_company() {
-            register.accounts.settle(self.keeper.enforced);
-        } else if register.accounts.lease_end() == NEVER
-            && register.accounts.is_lease_required()
+            cluster_view.accounts.settle(self.keeper.enforced);
+        } else if cluster_view.accounts.lease_end() == NEVER
+            && cluster_view.accounts.is_lease_required()
             && may_be_shared
         {
-            register.accounts.set_lease_end(self.env.now.mono);
+            cluster_view.accounts.set_lease_end(self.env.now.mono);
         }
     }
 
     /// The node will not use an older version again.
     fn confirmed_accounts(&self) -> u64 {
-        let is_bound = self.env.peers.register.accounts.lease_end() != NEVER;
+        let is_bound = self.env.peers.cluster_view.accounts.lease_end() != NEVER;
         if is_bound { self.keeper.stored.min(self.keeper.enforced) } else { 0 }
     }
 
@@ -146,7 +146,7 @@ impl Groups {
     pub(super) fn keep_accounts(&mut self) {
         if self.applied_accounts().is_some()
             || self.keeper.published.is_some()
-            || self.env.peers.register.accounts.is_expected()
+            || self.env.peers.cluster_view.accounts.is_expected()
         {
             self.follow_accounts();
         }
@@ -158,14 +158,14 @@ impl Groups {
         self.follow_member_list();
         self.store_accounts();
         if self.keeper.enforced < self.keeper.installed {
-            self.keeper.enforced = self.env.peers.register.accounts.enforced(self.env.layout.cores);
+            self.keeper.enforced = self.env.peers.cluster_view.accounts.enforced(self.env.layout.cores);
         }
         let now = self.env.now.mono;
         if self.next_lease_request().is_some_and(|at| at <= now) {
             self.request_lease();
         }
         self.end_service_without_lease();
-        if self.env.peers.register.accounts.has_import() {
+        if self.env.peers.cluster_view.accounts.has_import() {
             self.import_files();
         }
     }
@@ -205,7 +205,7 @@ impl Groups {
         };
         let is_recent =
             |at: Mono| Mono(asked.sent) < at.plus_millis(AWAITED_MS) || planted::is("users-polled-for-ever");
-        let is_awaited = self.env.peers.register.accounts.awaited_at().is_some_and(is_recent);
+        let is_awaited = self.env.peers.cluster_view.accounts.awaited_at().is_some_and(is_recent);
         let pause_ms = match is_granted {
             true if is_awaited => POLL_MS,
             true => RENEWAL_MS,
@@ -217,7 +217,7 @@ impl Groups {
     /// When core 0 must attend to the accounts.
     pub(super) fn next_look_at_accounts(&self) -> Option<Mono> {
         let version = self.keeper.published.as_ref()?.version;
-        let (shared, now) = (&self.env.peers.register.accounts, self.env.now.mono);
+        let (shared, now) = (&self.env.peers.cluster_view.accounts, self.env.now.mono);
         let is_confirming = self.keeper.stored < version || self.keeper.enforced < self.keeper.installed;
         let confirming = is_confirming.then(|| now.plus_millis(POLL_MS));
         let is_importing = shared.has_import() && now < shared.lease_end();
@@ -284,7 +284,7 @@ impl Groups {
         if answer.life != self.env.peers.life {
             return;
         }
-        let shared = &self.env.peers.register.accounts;
+        let shared = &self.env.peers.cluster_view.accounts;
         shared.settle(answer.settled);
         if answer.is_granted {
             let held_ms = if planted::is("users-without-lease") { 1 << 32 } else { HELD_MS };
@@ -296,8 +296,8 @@ impl Groups {
 
     /// Sends the edit that the files call for. The import ends when they call for none.
     fn import_files(&mut self) {
-        let (register, now) = (self.env.peers.register.clone(), self.env.now.mono);
-        let Some((before, files, import)) = register.accounts.import() else { return };
+        let (cluster_view, now) = (self.env.peers.cluster_view.clone(), self.env.now.mono);
+        let Some((before, files, import)) = cluster_view.accounts.import() else { return };
         if matches!(import, Import::Replace)
             && *self.keeper.replacement_end.get_or_insert(now.plus_millis(REPLACEMENT_MS_MAX)) <= now
         {
@@ -317,7 +317,7 @@ impl Groups {
                     .to_owned(),
             );
         }
-        let is_due = now < register.accounts.lease_end() && self.keeper.next_edit <= now;
+        let is_due = now < cluster_view.accounts.lease_end() && self.keeper.next_edit <= now;
         let Some(accounts) = self.keeper.published.clone().filter(|_| is_due) else { return };
         let node = self.env.layout.node.0;
         let (changes, refused) = match import {
@@ -373,7 +373,7 @@ impl Groups {
     }
 
     fn end_import(&mut self, files: &Arc<Files>, has_failed: bool) {
-        self.env.peers.register.accounts.end_import(files, has_failed);
+        self.env.peers.cluster_view.accounts.end_import(files, has_failed);
         (self.keeper.replacement_end, self.keeper.import_due, self.keeper.imported) =
             (None, None, Vec::new());
     }

@@ -11,7 +11,7 @@ use pinion_state::{CATALOG_GROUP, Control, CoreId};
 use pinion_wal::GroupId;
 
 use super::Groups;
-use crate::register::board::Note;
+use crate::cluster_view::board::Note;
 
 impl Groups {
     /// The newest catalog that this core has seen. `None` until group 0 is open.
@@ -105,7 +105,7 @@ impl Groups {
         let targets = self.env.view.posted.checkpoints.iter().map(|checkpoint| checkpoint.target);
         let groups = in_jobs.chain(empty).chain(targets);
         for at in groups.filter_map(|group| self.position_of(GroupId(group))).collect::<Vec<_>>() {
-            self.env.attention.moving.insert(at);
+            self.env.active_groups.moving.insert(at);
         }
     }
 

@@ -16,12 +16,12 @@ use pinion_wal::{GroupId, Position, Wal};
 use raft::eraftpb::Message;
 
 use super::Options;
-use super::attention::Attention;
+use super::active_groups::ActiveGroups;
 use super::peers::Peers;
-use crate::clock::{Fetched, Word};
+use crate::clock::{Fetched, TimestampAllocator};
+use crate::cluster_view::board::{Board, Note, Posted};
 use crate::consensus::peer::Said;
 use crate::group::{Group, Moment};
-use crate::register::board::{Board, Note, Posted};
 
 /// How often a core looks at work whose end nothing announces, in milliseconds.
 pub(super) const POLL_MS: u64 = 1;
@@ -67,10 +67,10 @@ pub(super) struct Env {
     pub disk_stalled_ms: u64,
     pub engine: Engine,
     pub spawner: Spawner,
-    pub attention: Attention,
+    pub active_groups: ActiveGroups,
     pub peers: Peers,
     pub view: View,
-    pub word: Arc<Word>,
+    pub allocator: Arc<TimestampAllocator>,
     /// Timestamps of an oracle on another node.
     pub fetched: Fetched,
     /// The `election-timeout` of the catalog that this core has last seen.
@@ -87,16 +87,16 @@ pub(super) struct Env {
 impl Env {
     /// Makes the core advance a replica in this turn, or else in the next.
     pub fn mark(&mut self, group: &Group) {
-        self.attention.mark(group.at);
+        self.active_groups.mark(group.at);
     }
 
     /// What a replica needs to stamp and serve. `refuse` is the error for writes, if they are refused.
     #[inline]
     pub fn moment(&self, refuse: Option<ReplyError>) -> Moment<'_> {
         let Options { entry_bytes_max, wait_ms_max, lock_wait_ms_max, .. } = self.options;
-        let (mono, word, fetched) = (self.now.mono, &*self.word, &self.fetched);
+        let (mono, allocator, fetched) = (self.now.mono, &*self.allocator, &self.fetched);
         let is_alone = !self.peers.has_company();
-        Moment { mono, word, fetched, entry_bytes_max, wait_ms_max, lock_wait_ms_max, refuse, is_alone }
+        Moment { mono, allocator, fetched, entry_bytes_max, wait_ms_max, lock_wait_ms_max, refuse, is_alone }
     }
 
     /// Whether the list of members lacks this node.
@@ -193,7 +193,7 @@ impl Env {
     }
 
     pub fn board(&self) -> &Board {
-        &self.peers.register.board
+        &self.peers.cluster_view.board
     }
 
     /// Changes the board. If `is_conditional`, only when this core has seen its newest version.

@@ -16,11 +16,11 @@ impl Groups {
             return;
         }
         if let Some(clock) = self.member(CLOCK_GROUP) {
-            self.env.word.set_keeper(clock.group.led().by.map_or(0, |node| node.0));
+            self.env.allocator.set_keeper(clock.group.led().by.map_or(0, |node| node.0));
         }
-        let (keeper, env) = (NodeId(self.env.word.keeper()), &mut self.env);
+        let (keeper, env) = (NodeId(self.env.allocator.keeper()), &mut self.env);
         let (own, was_answered) = (env.layout.node, std::mem::take(&mut env.peers.was_granted_time));
-        let (combiner, now, core) = (&env.peers.register.combiner, env.now.mono, CoreId(0));
+        let (combiner, now, core) = (&env.peers.cluster_view.combiner, env.now.mono, CoreId(0));
         let needs_request =
             wanted > 0 && keeper != own && !env.fetched.demand(combiner, env.core, wanted, now);
         if env.core != core && !planted::is("any-core-asks-for-time") {
@@ -45,7 +45,7 @@ impl Groups {
     /// Whether this core has to ask for the timestamps of a sibling.
     pub(super) fn is_called_for_time(&self) -> bool {
         let peers = &self.env.peers;
-        peers.has_company() && self.env.core == CoreId(0) && peers.register.combiner.is_called()
+        peers.has_company() && self.env.core == CoreId(0) && peers.cluster_view.combiner.is_called()
     }
 
     /// Issues timestamps of this node's oracle. If it has none, it does not answer, and the other node asks again.
@@ -53,7 +53,7 @@ impl Groups {
         if count == 0 {
             return;
         }
-        if let Ok(issued) = self.env.word.take(count, self.env.now.mono) {
+        if let Ok(issued) = self.env.allocator.take(count, self.env.now.mono) {
             let grant = Grant { core, number, base: issued.base, count, time_ms: issued.time_ms };
             self.env.peers.outgoing.push(Said::Grant(grant).to(node));
         }
@@ -67,7 +67,7 @@ impl Groups {
                 granted.push(core);
             }
         };
-        if self.env.peers.register.combiner.divide(number, Issued { base, time_ms }, count, wake) {
+        if self.env.peers.cluster_view.combiner.divide(number, Issued { base, time_ms }, count, wake) {
             self.env.peers.was_granted_time = true;
             self.collect_timestamps();
         }
@@ -75,7 +75,8 @@ impl Groups {
 
     /// Takes this core's part of the last answer, if it has one.
     pub(super) fn collect_timestamps(&mut self) {
-        if let Some(time_ms) = self.env.fetched.collect(&self.env.peers.register.combiner, self.env.core) {
+        if let Some(time_ms) = self.env.fetched.collect(&self.env.peers.cluster_view.combiner, self.env.core)
+        {
             self.learn_time(time_ms);
         }
     }

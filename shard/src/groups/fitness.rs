@@ -115,7 +115,7 @@ impl Groups {
     #[doc(hidden)]
     #[must_use]
     pub fn lacks_space(&self) -> bool {
-        self.env.peers.register.is_short_of_space()
+        self.env.peers.cluster_view.is_short_of_space()
             || self.env.now.mono < self.fitness.full_until
             || self.shows_full_disk(0..self.members.len())
     }
@@ -145,7 +145,7 @@ impl Groups {
         if is_leaderless {
             return Some(Outage::NoMajority);
         }
-        let lease_end = self.env.peers.register.accounts.lease_end();
+        let lease_end = self.env.peers.cluster_view.accounts.lease_end();
         (now >= lease_end && now >= lease_end.plus_millis(UNLEASED_MS_MAX))
             .then_some(Outage::UnconfirmedUsers)
     }
@@ -173,7 +173,7 @@ impl Groups {
             self.fitness.failures.replace(failures).filter(|_| !planted::is("failed-checkpoint-ignored"));
         let known = known.unwrap_or(failures);
         if (failures.no_space > known.no_space && !planted::is("full-tables-ignored"))
-            || self.shows_full_disk(self.env.attention.awake.iter())
+            || self.shows_full_disk(self.env.active_groups.awake.iter())
         {
             self.fitness.full_until = until;
         }
@@ -216,7 +216,7 @@ impl Groups {
 
     /// Notices a stalled core of this node. Forwarded requests arrive through any core, and timestamps through core 0.
     fn watch_siblings(&mut self, due: Mono) {
-        let oldest = self.env.peers.register.note_tick(self.env.core, self.env.now.mono);
+        let oldest = self.env.peers.cluster_view.note_tick(self.env.core, self.env.now.mono);
         let is_stalled = due >= oldest.plus_millis(self.env.election_ticks as u64 * TICK_MS)
             && !planted::is("stalled-sibling-ignored");
         if !std::mem::replace(&mut self.fitness.has_stalled_sibling, is_stalled) && is_stalled {

@@ -8,7 +8,7 @@ mod removal;
 mod staging;
 
 use pinion_io::Mono;
-use pinion_state::apply::{Fence, Step};
+use pinion_state::apply::{Fence, HandOverStep};
 use pinion_state::catalog::{FIRST_EPOCH, HandOver, Job, Phase, Progress};
 use pinion_state::encoding::to_json;
 use pinion_state::limits::{FENCED_MS_MAX, UNFENCED_MS_MAX};
@@ -20,9 +20,9 @@ pub(super) use removal::CheckpointRemoval;
 use staging::Staging;
 
 use super::env::{Env, POLL_MS};
+use crate::cluster_view::board::Note;
 use crate::group::Group;
 use crate::limits::{FENCE_RETRY_MS_MAX, STEP_LOCK_MS};
-use crate::register::board::Note;
 
 /// How often a leader repeats a report, and looks at replicas that move, in milliseconds.
 const REPEAT_MS: u64 = 50;
@@ -49,7 +49,7 @@ pub(super) struct Jobs {
     reported: Vec<(Progress, Mono)>,
     /// When it last asked for the lock of a step, or proposed one that needs none, and the
     /// milliseconds until it may do that again.
-    tried: Option<(Step, Mono, u64)>,
+    tried: Option<(HandOverStep, Mono, u64)>,
 }
 
 /// What a leader needs to notice that new replicas make no progress.
@@ -79,11 +79,11 @@ impl Jobs {
     }
 
     /// Whether a step may be tried now. After a try, requests get at least as much time as it may have taken.
-    fn tries(&mut self, step: &Step, now: Mono) -> bool {
+    fn tries(&mut self, step: &HandOverStep, now: Mono) -> bool {
         let pause_ms = match self.tried.as_ref().filter(|(tried, ..)| tried == step) {
             Some(&(_, at, pause_ms)) if now < at.plus_millis(pause_ms) => return false,
             // Only before the fence does the source serve, so that a pause helps its clients.
-            Some((Step::Fence(_), _, pause_ms)) => FENCE_RETRY_MS_MAX.min(2 * pause_ms),
+            Some((HandOverStep::Fence(_), _, pause_ms)) => FENCE_RETRY_MS_MAX.min(2 * pause_ms),
             _ => 2 * STEP_LOCK_MS,
         };
         self.tried = Some((step.clone(), now, pause_ms));
@@ -343,7 +343,7 @@ impl Jobs {
         let is_due = !is_busy || self.waited_ms(Wait::Fence(id), now) >= FENCED_MS_MAX;
         if is_placed && is_due && job.abandon.is_none() {
             let fence = Fence { job: id, target: *target, slots: slots.clone() };
-            self.propose_step(group, env, &Step::Fence(fence), None, out);
+            self.propose_step(group, env, &HandOverStep::Fence(fence), None, out);
         }
         None
     }
@@ -389,7 +389,7 @@ impl Jobs {
         let tenure = &group.machine.apply.state().tenure;
         if tenure.epoch < id && (is_done || tenure.fence.as_ref().is_some_and(|fence| fence.job == id)) {
             let slots = if is_done { job.hand_over.as_ref()?.slots.clone() } else { 0..0 };
-            self.propose_step(group, env, &Step::Release { job: id, slots }, None, out);
+            self.propose_step(group, env, &HandOverStep::Release { job: id, slots }, None, out);
         } else if !tenure.has_finished(id) {
             // The lock may be the reason why the job was abandoned.
             self.propose_abandon(group, env, id);
@@ -403,7 +403,7 @@ impl Jobs {
 
     /// This step changes no epoch, so it needs no lock.
     fn propose_abandon(&mut self, group: &mut Group, env: &mut Env, job: u64) {
-        let step = Step::Abandon { job };
+        let step = HandOverStep::Abandon { job };
         if self.tries(&step, env.now.mono) {
             if !env.propose_control(group, &Control::HandOver { step: &to_json(&step) }) {
                 self.tried = None;
@@ -417,7 +417,7 @@ impl Jobs {
         &mut self,
         group: &mut Group,
         env: &mut Env,
-        step: &Step,
+        step: &HandOverStep,
         floor: Option<&State>,
         out: &mut dyn Replies,
     ) {

@@ -61,10 +61,10 @@ impl Groups {
     pub(super) fn keep_for_laggards(&mut self) {
         let (bytes_max, entries_max) =
             (self.env.options.laggard_bytes_max, self.env.options.laggard_entries_max);
-        let kept = self.env.attention.awake.iter().map(|at| self.members[at].group.node.cached_bytes());
+        let kept = self.env.active_groups.awake.iter().map(|at| self.members[at].group.node.cached_bytes());
         let share = if kept.sum::<usize>() > bytes_max { bytes_max / self.members.len() } else { usize::MAX };
-        for number in 0..self.env.attention.awake.len() {
-            let at = self.env.attention.awake.get(number);
+        for number in 0..self.env.active_groups.awake.len() {
+            let at = self.env.active_groups.awake.get(number);
             if !self.members[at].group.state.is_running() {
                 continue;
             }

@@ -75,8 +75,8 @@ impl Groups {
     /// Hands leaderships over to the voters that shall have them. Once in a tick.
     pub(super) fn spread_leaderships(&mut self, out: &mut dyn Replies) {
         let (env, mut handed) = (&mut self.env, 0);
-        for number in 0..env.attention.awake.len() {
-            let Member { group, used, .. } = &mut self.members[env.attention.awake.get(number)];
+        for number in 0..env.active_groups.awake.len() {
+            let Member { group, used, .. } = &mut self.members[env.active_groups.awake.get(number)];
             if handed < ELECTIONS_PER_TICK_MAX && self.leadership.transfer(group, env, used, out) {
                 handed += 1;
                 if handed > self.members.len() / HAND_OVER_GROUPS {
@@ -85,7 +85,7 @@ impl Groups {
             }
         }
         if self.leadership.is_window_over(env.now.mono) {
-            let awake = self.members.iter_mut().filter(|member| env.attention.awake.has(member.group.at));
+            let awake = self.members.iter_mut().filter(|member| env.active_groups.awake.has(member.group.at));
             let requests: Vec<_> = awake.map(|member| (member.used.take(), &member.group)).collect();
             if let Some((at, replica)) = self.leadership.end_window(&requests, env) {
                 self.prefer(at, Some(Preference { replica, is_pinned: false }));

@@ -121,7 +121,7 @@ impl Groups {
     /// A group that this core has to retire, or else some that it has to create.
     fn next_task(&self, catalog: &Catalog) -> Option<(Vec<Home>, bool)> {
         let Env { layout, core, .. } = &self.env;
-        let home = |group: u32, founding| Home { group, core: core.0, is_live: false, founding };
+        let home = |group: u32, bootstrap| Home { group, core: core.0, is_live: false, bootstrap };
         let unsettled = layout.unsettled().filter(|home| home.core == core.0).map(|home| home.group);
         let retired = layout.groups_on(*core).into_iter().filter(|group| catalog.is_retired(*group));
         let is_due = |group: &u32| !self.lifecycle.postponed.contains_key(group);
@@ -140,11 +140,11 @@ impl Groups {
             missing.next().filter(|(id, _)| self.core_for(**id, catalog, &mut counts) == *core)?;
         let further = missing
             .filter(|(_, it)| {
-                it.founding.as_ref().is_some_and(|voters| !voters.nodes.contains(&layout.node.0))
+                it.bootstrap.as_ref().is_some_and(|voters| !voters.nodes.contains(&layout.node.0))
             })
             .filter(|(id, _)| self.core_for(**id, catalog, &mut counts) == *core);
         let all = [(&first, record)].into_iter().chain(further).take(BATCH_GROUPS);
-        Some((all.map(|(id, record)| home(*id, record.founding.clone())).collect(), true))
+        Some((all.map(|(id, record)| home(*id, record.bootstrap.clone())).collect(), true))
     }
 
     /// Where a new group goes: to the core that its job names, or else to the one with the fewest ranges in `counts`.
@@ -241,7 +241,7 @@ impl Groups {
         self.member_ids.insert(at, member.group.id);
         self.members.insert(at, member);
         self.renumber(&|other| Some(other + usize::from(other >= at)));
-        self.env.attention.moving.insert(at);
+        self.env.active_groups.moving.insert(at);
         self.start(at);
     }
 
@@ -272,7 +272,7 @@ impl Groups {
             group.at = at;
             shares.give(&mut group.machine.apply);
         }
-        self.env.attention.renumber(place_of);
+        self.env.active_groups.renumber(place_of);
         self.laggards.renumber(place_of);
         for flight in &mut self.env.flights {
             flight.member = place_of(flight.member).expect("a replica stops with nothing in flight");

@@ -138,7 +138,7 @@ impl Groups {
     /// # Errors
     /// When it lacks the level in force.
     pub fn check_level(&self, level: Level) -> Result<(), Unchanged> {
-        let in_force = self.env.peers.register.members().level;
+        let in_force = self.env.peers.cluster_view.members().level;
         if level < in_force { Err(Unchanged::Level(in_force)) } else { Ok(()) }
     }
 
@@ -236,7 +236,7 @@ impl Groups {
 
     /// Looks whether other nodes have come or gone since the last turn.
     pub(super) fn look_at_members(&mut self) {
-        if let Some(earlier) = self.env.peers.follow_register() {
+        if let Some(earlier) = self.env.peers.follow_cluster_view() {
             self.note_new_members(&earlier);
             // Groups that lead alone have not ticked so far.
             if self.env.peers.members.has_others_than(self.env.layout.replica()) {
@@ -260,14 +260,14 @@ impl Groups {
             self.env.lags(now)
                 || (joiners.peek().is_some() && !joiners.any(|it| group.has_copy(*it, now.index)))
         };
-        let mut awake = self.env.attention.awake.iter().map(|at| &self.members[at].group);
+        let mut awake = self.env.active_groups.awake.iter().map(|at| &self.members[at].group);
         if !awake.any(|group| {
             group.node.is_only_voter()
                 && group.state.is_running()
                 && group.outside.is_none()
                 && lacks_copy(group)
         }) {
-            self.env.peers.register.note_copied(self.env.core, version);
+            self.env.peers.cluster_view.note_copied(self.env.core, version);
             self.env.peers.copied_version = Some(version);
         }
     }
@@ -297,7 +297,7 @@ impl Groups {
         // A second voter makes the cluster depend on its node. That node must first have all groups, or its failure
         // would stop the cluster during the whole copy.
         let is_copied =
-            || self.env.peers.register.cores_copied(wanted.version) == usize::from(self.env.layout.cores);
+            || self.env.peers.cluster_view.cores_copied(wanted.version) == usize::from(self.env.layout.cores);
         if changes_voters
             && node.is_only_voter()
             && !is_copied()
@@ -342,9 +342,9 @@ impl Groups {
         let HardState { term: voted_in, vote, .. } = group.node.stored_hard_state();
         let known = pinion_wal::HardState { term: Term(voted_in), vote, commit: index };
         group.log.configured = self.env.wal.append_hard_state(group.id, known);
-        self.env.peers.register.note_level(next.members.level);
+        self.env.peers.cluster_view.note_level(next.members.level);
         if group.id == CATALOG_GROUP {
-            self.env.peers.register.publish(&next.members);
+            self.env.peers.cluster_view.publish(&next.members);
         }
         group.machine.apply.submit_configuration(index, term, next)
     }

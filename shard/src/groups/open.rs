@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use pinion_io::disk::{Cause, Disk};
 use pinion_io::task::{Spawner, together};
-use pinion_lsm::{Boundary, Engine, KeyRange, Tree, TreeId};
+use pinion_lsm::{Engine, FlushPoint, KeyRange, Tree, TreeId};
 use pinion_state::catalog::Checkpoint;
 use pinion_state::{Apply, CATALOG_GROUP, CLOCK_GROUP, Configuration, CoreId, Lanes, Layout, Now, State};
 use pinion_wal::{GroupId, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
-use super::attention::Attention;
+use super::active_groups::ActiveGroups;
 use super::duties::Duties;
 use super::env::{Env, View};
 use super::jobs::{CheckpointRemoval, Jobs};
@@ -30,17 +30,17 @@ use super::snapshots::Snapshots;
 use super::space::Shares;
 use super::vacancies::{Remains, Vacancies};
 use super::{Groups, Member, OpenError, Options};
-use crate::clock::{Fetched, Grant, Oracle, Word};
+use crate::clock::{Fetched, Grant, Oracle, TimestampAllocator};
+use crate::cluster_view::ClusterView;
+use crate::cluster_view::starts::blocks_found;
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
 use crate::directory::replay::{Memtables, Stuck, fresh, replay};
 use crate::directory::snapshots::remove_leftovers;
-use crate::directory::vacant::{hollow_boundary, is_vacated, needs_no_tree};
+use crate::directory::vacant::{hollow_flush_point, is_vacated, needs_no_tree};
 use crate::directory::{keys, loss};
 use crate::group::adoption::last_adoption;
-use crate::group::{Group, Late, Led, Machine, ReplicaState, Rows, Standing};
-use crate::register::Register;
-use crate::register::starts::blocks_found;
+use crate::group::{Group, Late, Led, Machine, ReplicaHealth, ReplicaState, Rows};
 
 /// So many trees are opened at a time: each waits for the disk again and again, and it serves them together.
 const TREES_AT_A_TIME: usize = 32;
@@ -58,9 +58,9 @@ pub struct Setup {
     /// The engine of this core.
     pub engine: Engine,
     /// The word that all cores of the node share.
-    pub word: Arc<Word>,
+    pub allocator: Arc<TimestampAllocator>,
     /// Who belongs to the cluster; shared like the word.
-    pub register: Arc<Register>,
+    pub cluster_view: Arc<ClusterView>,
     /// Seeds what is random about elections.
     pub seed: u64,
     /// Options.
@@ -72,7 +72,7 @@ impl Groups {
     ///
     /// # Errors
     /// When something on disk does not fit together. Damage to acknowledged records or to the rows of one group, or an entry
-    /// of it that cannot be executed, is no error: that group refuses to serve ([`Groups::standing`]), the others go on.
+    /// of it that cannot be executed, is no error: that group refuses to serve ([`Groups::replica_health`]), the others go on.
     pub async fn open(setup: Setup, now: Now) -> Result<Self, OpenError> {
         Self::open_boxed(setup, now).await
     }
@@ -84,12 +84,12 @@ impl Groups {
     }
 
     async fn recover(setup: Setup, now: Now) -> Result<Self, OpenError> {
-        let Setup { core, layout, disk, spawner, engine, word, register, seed, mut options } = setup;
+        let Setup { core, layout, disk, spawner, engine, allocator, cluster_view, seed, mut options } = setup;
         let log = LogId(u32::from(core.0));
         let (mut wal, mut recovered) = Wal::open(&disk, log, options.wal.clone())
             .await
             .map_err(|error| OpenError::Log { log, error })?;
-        register.starts.note_opened(core, layout.cores, blocks_found(&wal, &recovered));
+        cluster_view.starts.note_opened(core, layout.cores, blocks_found(&wal, &recovered));
         options.wal = wal.options().clone();
         let mut ids = layout.groups_on(core);
         let unsettled: Vec<_> = layout.unsettled().map(|home| GroupId(home.group)).collect();
@@ -135,11 +135,11 @@ impl Groups {
                 (None, Some(damage)) => RecoveredGroup { lost: Some(damage.clone()), ..fresh() },
                 (None, None) => return Err(OpenError::Unknown { log, group: id }),
             };
-            let copied = tree.as_ref().ok().filter(|(_, boundary)| is_beyond_log(boundary, &found));
+            let copied = tree.as_ref().ok().filter(|(_, flush_point)| is_beyond_log(flush_point, &found));
             let found = match copied {
-                Some((_, boundary)) => {
-                    wal.append_restart(id, boundary.index.next(), boundary.term);
-                    behind(boundary, found)
+                Some((_, flush_point)) => {
+                    wal.append_restart(id, flush_point.index.next(), flush_point.term);
+                    behind(flush_point, found)
                 }
                 None => found,
             };
@@ -162,13 +162,13 @@ impl Groups {
             let accepted = wal.accept_damage();
             assert!(accepted, "no group has lost records");
         }
-        let oracle = ids.contains(&CLOCK_GROUP).then(|| Oracle::new(word.clone()));
+        let oracle = ids.contains(&CLOCK_GROUP).then(|| Oracle::new(allocator.clone()));
         let catalog = members.iter().find(|member| member.group.id == CATALOG_GROUP);
         if let Some(catalog) = catalog {
-            register.publish(&catalog.group.configuration.members);
+            cluster_view.publish(&catalog.group.configuration.members);
         }
-        members.iter().for_each(|member| register.note_level(member.group.configuration.members.level));
-        let mut peers = Peers::new(register, seed);
+        members.iter().for_each(|member| cluster_view.note_level(member.group.configuration.members.level));
+        let mut peers = Peers::new(cluster_view, seed);
         let is_alone = |Member { group, .. }: &Member| {
             group.configuration.is_alone(layout.replica()) && !group.state.lacks_rows()
         };
@@ -201,10 +201,10 @@ impl Groups {
             disk_stalled_ms: 0,
             engine,
             spawner,
-            attention: Attention::default(),
+            active_groups: ActiveGroups::default(),
             peers,
             view: View::default(),
-            word,
+            allocator,
             election_ticks: pinion_state::limits::ELECTION_TICKS,
             fetched: Fetched::new(seed.rotate_left(32) ^ u64::from(core.0)),
             now,
@@ -238,9 +238,11 @@ impl Groups {
             rewrite_pace: super::space::RewritePace::default(),
             snapshots_taken: 0,
         };
-        let clock = groups.standing(CLOCK_GROUP);
-        if !groups.env.peers.has_company() && clock.is_some_and(|standing| *standing != Standing::Sound) {
-            groups.env.word.forsake();
+        let clock = groups.replica_health(CLOCK_GROUP);
+        if !groups.env.peers.has_company()
+            && clock.is_some_and(|replica_health| *replica_health != ReplicaHealth::Healthy)
+        {
+            groups.env.allocator.forsake();
         }
         lacks.iter().for_each(|(id, why)| groups.env.say_rows_lack(*id, why));
         groups.record_start().await;
@@ -254,7 +256,7 @@ impl Groups {
     fn tell_the_time_before(&self) {
         if let Some(clock) = self.member(CLOCK_GROUP) {
             let time_ms_max = clock.group.machine.apply.state().ceiling_time_ms;
-            self.env.word.publish(Grant { time_ms_max, ..self.env.word.grant() });
+            self.env.allocator.publish(Grant { time_ms_max, ..self.env.allocator.grant() });
         }
     }
 
@@ -271,7 +273,7 @@ impl Groups {
         if !group.state.is_stopped() && group.node.is_only_voter() {
             group.node.campaign();
         }
-        self.env.attention.awake.insert(at);
+        self.env.active_groups.awake.insert(at);
         self.mark(at);
     }
 
@@ -300,13 +302,13 @@ impl Groups {
                 is_start: false,
                 seed,
             };
-            let (tree, mut boundary) =
+            let (tree, mut flush_point) =
                 engine.open_tree(TreeId(id.0)).await.map_err(|error| OpenError::Rows { group: id, error })?;
-            if boundary.index < remains.last.index {
-                boundary = hollow_boundary(remains.last, known);
-                tree.excise(KeyRange::default(), boundary.clone());
+            if flush_point.index < remains.last.index {
+                flush_point = hollow_flush_point(remains.last, known);
+                tree.excise(KeyRange::default(), flush_point.clone());
             }
-            Ok(opening.member(id, Ok((tree, boundary)), remains.to_log(), &options).await?.0)
+            Ok(opening.member(id, Ok((tree, flush_point)), remains.to_log(), &options).await?.0)
         }
     }
 }
@@ -346,21 +348,21 @@ impl Opening<'_> {
     async fn rows(
         &self,
         id: GroupId,
-        opened: Result<(Tree, Boundary), pinion_lsm::OpenError>,
+        opened: Result<(Tree, FlushPoint), pinion_lsm::OpenError>,
         found: &RecoveredGroup,
-    ) -> Result<(Tree, Boundary, Option<String>), OpenError> {
+    ) -> Result<(Tree, FlushPoint, Option<String>), OpenError> {
         let unopened = |error| OpenError::Rows { group: id, error };
         let before =
-            Boundary { index: LogIndex(found.first.0 - 1), term: found.prev_term, ..Boundary::default() };
+            FlushPoint { index: LogIndex(found.first.0 - 1), term: found.prev_term, ..FlushPoint::default() };
         match opened.map_err(unopened) {
-            Ok((tree, boundary)) if boundary.index < before.index && self.is_replicated(id).await? => {
+            Ok((tree, flush_point)) if flush_point.index < before.index && self.is_replicated(id).await? => {
                 Ok((tree, before, Some("their directory was gone or empty; put it back".to_owned())))
             }
             Err(error) if error.concerns_one_group() && self.is_replicated(id).await? => {
                 let tree = self.engine.supersede_tree(TreeId(id.0)).await.map_err(unopened)?;
                 Ok((tree, before, Some(error.to_string())))
             }
-            opened => opened.map(|(tree, boundary)| (tree, boundary, None)),
+            opened => opened.map(|(tree, flush_point)| (tree, flush_point, None)),
         }
     }
 
@@ -370,8 +372,8 @@ impl Opening<'_> {
     }
 
     /// How a group stands that cannot be opened.
-    async fn closed(&self, id: GroupId, error: &OpenError) -> Result<Standing, OpenError> {
-        Ok(Standing::Damaged(match self.is_replicated(id).await? {
+    async fn closed(&self, id: GroupId, error: &OpenError) -> Result<ReplicaHealth, OpenError> {
+        Ok(ReplicaHealth::Damaged(match self.is_replicated(id).await? {
             true => format!("{error} of a node that is alone; {}", loss::replacement(self.layout.node)),
             false => error.to_string(),
         }))
@@ -382,10 +384,10 @@ impl Opening<'_> {
         &self,
         id: GroupId,
         apply: &mut Apply,
-        (boundary, lack): (&Boundary, Option<String>),
+        (flush_point, lack): (&FlushPoint, Option<String>),
         found: &RecoveredGroup,
         options: &Options,
-    ) -> Result<(Standing, Option<String>), OpenError> {
+    ) -> Result<(ReplicaHealth, Option<String>), OpenError> {
         if let Some(damage) = &found.lost {
             let remedy = match self.is_replicated(id).await? {
                 true => loss::replacement(self.layout.node),
@@ -393,26 +395,26 @@ impl Opening<'_> {
                     "restore the data directory, or give up what is lost of the group with --accept-loss {id}"
                 ),
             };
-            return Ok((Standing::Damaged(format!("{damage}; {remedy}")), lack));
+            return Ok((ReplicaHealth::Damaged(format!("{damage}; {remedy}")), lack));
         }
-        check_continuity(id, boundary, found)?;
+        check_continuity(id, flush_point, found)?;
         if lack.is_some() {
-            return Ok((Standing::Sound, lack));
+            return Ok((ReplicaHealth::Healthy, lack));
         }
         let memtables =
             Memtables { engine: self.engine, seal: self.seal, replay_bytes_max: options.replay_bytes_max };
         let is_alone = self.is_alone(id, apply.state(), found);
-        let committed = committed(boundary, found, is_alone);
+        let committed = committed(flush_point, found, is_alone);
         let entries =
-            found.entries.iter().filter(|entry| entry.index > boundary.index && entry.index <= committed);
+            found.entries.iter().filter(|entry| entry.index > flush_point.index && entry.index <= committed);
         // What it could not execute when it ran it cannot execute now; the other groups can.
         match replay(self.disk, apply, entries, memtables).await {
-            Ok(()) => Ok((Standing::Sound, None)),
+            Ok(()) => Ok((ReplicaHealth::Healthy, None)),
             Err(Stuck::Halted(halt)) => {
                 apply.tree().forget_active();
                 Ok(match halt.is_of_damaged_rows() && !is_alone {
-                    true => (Standing::Sound, Some(halt.to_string())),
-                    false => (Standing::Halted(halt.to_string()), None),
+                    true => (ReplicaHealth::Healthy, Some(halt.to_string())),
+                    false => (ReplicaHealth::Halted(halt.to_string()), None),
                 })
             }
             Err(Stuck::Full(error))
@@ -420,7 +422,7 @@ impl Opening<'_> {
             {
                 apply.tree().forget_active();
                 Ok((
-                    Standing::Sound,
+                    ReplicaHealth::Healthy,
                     Some(format!("cannot read the checkpoint of a hand-over: {error}; check the disk")),
                 ))
             }
@@ -433,28 +435,29 @@ impl Opening<'_> {
     async fn member(
         &self,
         id: GroupId,
-        tree: Result<(Tree, Boundary), pinion_lsm::OpenError>,
+        tree: Result<(Tree, FlushPoint), pinion_lsm::OpenError>,
         found: RecoveredGroup,
         options: &Options,
     ) -> Result<(Member, Option<String>), OpenError> {
-        let (tree, boundary, lack) = self.rows(id, tree, &found).await?;
+        let (tree, flush_point, lack) = self.rows(id, tree, &found).await?;
         let lanes = Lanes::new(options.lanes).expect("a number of lanes that exists");
-        let mut apply = Apply::open(tree, &boundary, lanes, self.spawner.clone())
+        let mut apply = Apply::open(tree, &flush_point, lanes, self.spawner.clone())
             .map_err(|error| OpenError::State { group: id, error })?;
         self.shares.give(&mut apply);
         // A crash may have interrupted the creation of the empty tree of a vacancy.
         let is_hollow = apply.state().hollow || (lack.is_some() && is_vacated(&found));
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);
-        let (standing, lack) = self.recover(id, &mut apply, (&boundary, lack), &found, options).await?;
+        let (replica_health, lack) =
+            self.recover(id, &mut apply, (&flush_point, lack), &found, options).await?;
         // With replicas elsewhere the log may begin before the tables end.
-        let flushed = if is_alone { boundary.index } else { LogIndex(found.first.0 - 1) };
+        let flushed = if is_alone { flush_point.index } else { LogIndex(found.first.0 - 1) };
         let configuration = self.configuration(id, apply.state());
-        let is_sound = standing == Standing::Sound;
+        let is_sound = replica_health == ReplicaHealth::Healthy;
         // Who votes stood with the rows.
         let voters = if lack.is_some() { ConfState::default() } else { configuration.to_raft() };
         let last_adoption = last_adoption(&found.entries);
-        let mut node = self.node(id, &boundary, found, &apply, voters, (is_sound, is_alone));
+        let mut node = self.node(id, &flush_point, found, &apply, voters, (is_sound, is_alone));
         if lack.is_some() {
             apply.give_up_rows(apply.applied().0);
             node.abstain();
@@ -466,7 +469,7 @@ impl Opening<'_> {
             Some(_) => Rows::Missing,
             None => Rows::Adopting,
         };
-        (group.state, group.last_adoption) = (ReplicaState::opened(standing, rows), last_adoption);
+        (group.state, group.last_adoption) = (ReplicaState::opened(replica_health, rows), last_adoption);
         group.follow_adoptions();
         // A data group must log its slots, and the catalog of a single node its layout.
         group.is_set_up = id == CLOCK_GROUP || (id == CATALOG_GROUP && !is_alone);
@@ -491,7 +494,7 @@ impl Opening<'_> {
     fn node(
         &self,
         id: GroupId,
-        boundary: &Boundary,
+        flush_point: &FlushPoint,
         found: RecoveredGroup,
         apply: &Apply,
         configuration: ConfState,
@@ -499,11 +502,11 @@ impl Opening<'_> {
     ) -> Node {
         let (applied, applied_term) = apply.applied();
         let found_state = found.hard_state;
-        let commit = committed(boundary, &found, is_alone).0;
+        let commit = committed(flush_point, &found, is_alone).0;
         let (term, vote, commit, prev, entries, applied) = if !is_sound {
-            let prev = LogPoint { index: boundary.index, term: boundary.term };
-            let term = found_state.term.max(boundary.term);
-            (term, 0, boundary.index.0, prev, Vec::new(), boundary.index)
+            let prev = LogPoint { index: flush_point.index, term: flush_point.term };
+            let term = found_state.term.max(flush_point.term);
+            (term, 0, flush_point.index.0, prev, Vec::new(), flush_point.index)
         } else if is_alone {
             // Everything stable is committed and was applied: nothing of it is asked for again.
             let prev = LogPoint { index: applied, term: applied_term };
@@ -545,12 +548,12 @@ impl Opening<'_> {
 }
 
 /// The last entry that is known to be committed.
-fn committed(boundary: &Boundary, found: &RecoveredGroup, is_alone: bool) -> LogIndex {
+fn committed(flush_point: &FlushPoint, found: &RecoveredGroup, is_alone: bool) -> LogIndex {
     if is_alone {
-        return found.entries.last().map_or(boundary.index, |last| last.index.max(boundary.index));
+        return found.entries.last().map_or(flush_point.index, |last| last.index.max(flush_point.index));
     }
     // The log knows it as of its last record, tables as of their last flush.
-    found.commit.max(found.hard_state.commit).max(boundary.index)
+    found.commit.max(found.hard_state.commit).max(flush_point.index)
 }
 
 pub(super) fn raft_entry(entry: pinion_wal::Entry) -> Entry {
@@ -564,32 +567,36 @@ pub(super) fn raft_entry(entry: pinion_wal::Entry) -> Entry {
 
 /// Whether the process ended after the rows were replaced by those of another replica, and before the log had followed: it ends before
 /// them, or contradicts them.
-fn is_beyond_log(boundary: &Boundary, found: &RecoveredGroup) -> bool {
-    let is_copied = State::decode(&boundary.state).is_ok_and(|state| state.copied);
-    let last = boundary.index.0.checked_sub(found.first.0).and_then(|at| usize::try_from(at).ok());
+fn is_beyond_log(flush_point: &FlushPoint, found: &RecoveredGroup) -> bool {
+    let is_copied = State::decode(&flush_point.state).is_ok_and(|state| state.copied);
+    let last = flush_point.index.0.checked_sub(found.first.0).and_then(|at| usize::try_from(at).ok());
     let term = match last {
         Some(at) => found.entries.get(at).map(|entry| entry.term),
-        None => Some(found.prev_term).filter(|_| boundary.index.next() == found.first),
+        None => Some(found.prev_term).filter(|_| flush_point.index.next() == found.first),
     };
-    is_copied && found.lost.is_none() && term != Some(boundary.term)
+    is_copied && found.lost.is_none() && term != Some(flush_point.term)
 }
 
 /// What a log has that begins anew behind the rows: votes, and no entries.
-fn behind(boundary: &Boundary, found: RecoveredGroup) -> RecoveredGroup {
-    let (first, prev_term) = (boundary.index.next(), boundary.term);
+fn behind(flush_point: &FlushPoint, found: RecoveredGroup) -> RecoveredGroup {
+    let (first, prev_term) = (flush_point.index.next(), flush_point.term);
     RecoveredGroup { first, prev_term, entries: Vec::new(), ..found }
 }
 
 /// The log must hold every entry behind the rows, and begin no later.
-fn check_continuity(group: GroupId, boundary: &Boundary, found: &RecoveredGroup) -> Result<(), OpenError> {
+fn check_continuity(
+    group: GroupId,
+    flush_point: &FlushPoint,
+    found: &RecoveredGroup,
+) -> Result<(), OpenError> {
     // A vote is logged before the entries of its term: a leader's entries without it were never acknowledged here.
     if let Some(last) = found.entries.last().filter(|last| last.term > found.hard_state.term) {
         return Err(OpenError::Vote { group, term: found.hard_state.term, entry: last.term });
     }
     let before = LogIndex(found.first.0 - 1);
     let last = found.entries.last().map_or(before, |entry| entry.index);
-    if before > boundary.index || last < boundary.index {
-        return Err(OpenError::Gap { group, rows: boundary.index, first: found.first, last });
+    if before > flush_point.index || last < flush_point.index {
+        return Err(OpenError::Gap { group, rows: flush_point.index, first: found.first, last });
     }
     Ok(())
 }

@@ -108,7 +108,7 @@ impl Groups {
 
     pub(super) fn take_notice(&mut self, notice: Notice, out: &mut dyn Replies) {
         if notice.group == CATALOG_GROUP {
-            return self.env.peers.register.publish(&notice.configuration.members);
+            return self.env.peers.cluster_view.publish(&notice.configuration.members);
         }
         let (own, leader) = (self.env.layout.replica(), notice.from.node());
         if notice.configuration.has(own)

@@ -19,18 +19,18 @@ use super::quiescence::Sleep;
 use super::snapshots::Pieces;
 use super::{Groups, Member};
 use crate::clock::{Gauge, Walls};
+use crate::cluster_view::ClusterView;
 use crate::consensus::node::{Misuse, Ready};
 use crate::consensus::peer::{Beat, Condition, Frame, Heartbeats, Outgoing, Role, Said, is_answer};
 use crate::directory::loss;
 use crate::group::Led;
-use crate::register::Register;
 
 /// What a core knows of other nodes.
 pub(super) struct Peers {
-    pub register: Arc<Register>,
+    pub cluster_view: Arc<ClusterView>,
     /// What the register held in the last turn.
     pub members: Arc<Members>,
-    /// The last version of the member list for which this core has called [`Register::note_copied`].
+    /// The last version of the member list for which this core has called [`ClusterView::note_copied`].
     pub copied_version: Option<u64>,
     /// When the election clocks tick next; none without replicas on other nodes.
     pub next_tick: Option<Mono>,
@@ -55,10 +55,10 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub fn new(register: Arc<Register>, life: u64) -> Self {
+    pub fn new(cluster_view: Arc<ClusterView>, life: u64) -> Self {
         Self {
-            members: register.members(),
-            register,
+            members: cluster_view.members(),
+            cluster_view,
             copied_version: None,
             next_tick: None,
             life,
@@ -94,9 +94,9 @@ impl Peers {
     }
 
     /// Reads the list of members if it is another one; returns the one before.
-    pub fn follow_register(&mut self) -> Option<Arc<Members>> {
-        let is_new = self.register.version() > self.members.version;
-        is_new.then(|| std::mem::replace(&mut self.members, self.register.members()))
+    pub fn follow_cluster_view(&mut self) -> Option<Arc<Members>> {
+        let is_new = self.cluster_view.version() > self.members.version;
+        is_new.then(|| std::mem::replace(&mut self.members, self.cluster_view.members()))
     }
 }
 
@@ -107,7 +107,7 @@ impl Groups {
     }
 
     pub(super) fn take_frame(&mut self, frame: Frame, out: &mut dyn Replies) {
-        if self.stopped.is_some() || self.env.peers.register.starts.is_retired() {
+        if self.stopped.is_some() || self.env.peers.cluster_view.starts.is_retired() {
             return;
         }
         match frame.0 {
@@ -150,7 +150,7 @@ impl Groups {
             Said::Question(question) => self.hear_question(&question),
             Said::Vouch(vouch) => self.hear_vouch(vouch),
             Said::Rest(rest) => self.receive_rest(&rest, out),
-            Said::Pulse(pulse) => self.env.peers.register.hear(pulse),
+            Said::Liveness(liveness) => self.env.peers.cluster_view.hear(liveness),
             Said::Grant(grant) => self.take_grant(grant),
         }
     }
@@ -230,12 +230,12 @@ impl Groups {
         let (now, from, peers) = (self.env.now.mono, from.0, &mut self.env.peers);
         match misuse {
             Misuse::WrongReceiver | Misuse::WrongSender | Misuse::Ignored => return,
-            Misuse::Forgotten => peers.register.starts.retire(format!(
+            Misuse::Forgotten => peers.cluster_view.starts.retire(format!(
                 "group {id} lacks entries here that node {from:012x} says were confirmed, as when a directory is put back from a copy or a \
                  disk loses synced writes; {}",
                 loss::replacement(self.env.layout.node)
             )),
-            Misuse::Committed => peers.register.starts.retire(format!(
+            Misuse::Committed => peers.cluster_view.starts.retire(format!(
                 "group {id} has committed other entries here than node {from:012x} sends: another member has lost data, or was restored from \
                  a copy. This node stops to keep its entries. Save its directory, and see \"Older copy\" in the recovery manual"
             )),

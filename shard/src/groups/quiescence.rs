@@ -19,7 +19,7 @@ use pinion_state::{Configuration, FIRST_DATA_GROUP, ReplicaId};
 use raft::eraftpb::Message;
 
 use super::env::Env;
-use crate::consensus::peer::{Pulse, Rest, Said};
+use crate::consensus::peer::{Liveness, Rest, Said};
 use crate::group::Group;
 
 /// Whether a group sleeps.
@@ -32,7 +32,7 @@ pub(super) enum Sleep {
     /// It leads, and all the others sleep.
     Leading,
     /// It follows whoever has this pulse.
-    Following(Pulse),
+    Following(Liveness),
     /// It has no replica, and a lasting notice.
     Informed,
 }
@@ -51,7 +51,7 @@ impl Sleep {
 /// The core of another node under whose pulse groups sleep here.
 #[derive(Debug)]
 pub(super) struct Trusted {
-    pulse: Pulse,
+    liveness: Liveness,
     /// How often it was heard, as of the last tick.
     heard: u64,
     missed_ticks: usize,
@@ -100,13 +100,13 @@ impl Quiescence {
         if self.led == 0 {
             self.listeners.clear();
         }
-        if let Sleep::Following(pulse) = was {
+        if let Sleep::Following(liveness) = was {
             // Else who is woken by a campaign, just before it misses the pulse itself, refuses its vote for a whole timeout.
-            let trusted = self.trusted.iter().find(|trusted| trusted.pulse == pulse);
+            let trusted = self.trusted.iter().find(|trusted| trusted.liveness == liveness);
             let missed_ticks = trusted.map_or(env.election_ticks, |trusted| trusted.missed_ticks);
             (0..missed_ticks).for_each(|_| group.node.put_off());
         }
-        env.attention.awake.insert(group.at);
+        env.active_groups.awake.insert(group.at);
         env.mark(group);
         true
     }
@@ -141,7 +141,7 @@ impl Quiescence {
             // All have these entries: none of them is asked for again.
             group.node.follow_common(rest.last);
         }
-        *sleep = Sleep::Following(rest.pulse);
+        *sleep = Sleep::Following(rest.liveness);
         env.mark(group);
         self.agree(env, rest);
     }
@@ -149,9 +149,9 @@ impl Quiescence {
     /// Tells a leader that its group sleeps here, and begins to watch its pulse.
     pub fn agree(&mut self, env: &mut Env, rest: &Rest) {
         // Nobody wakes and campaigns before the pulse was missed for so long after it fell asleep (L1).
-        let heard = env.peers.register.pulses_of(rest.pulse);
-        self.trusted.retain(|trusted| trusted.pulse != rest.pulse);
-        self.trusted.push(Trusted { pulse: rest.pulse, heard, missed_ticks: 0 });
+        let heard = env.peers.cluster_view.liveness_beats_of(rest.liveness);
+        self.trusted.retain(|trusted| trusted.liveness != rest.liveness);
+        self.trusted.push(Trusted { liveness: rest.liveness, heard, missed_ticks: 0 });
         let agreement = Rest { from: rest.to, to: rest.from, agrees: true, ..*rest };
         env.peers.outgoing.push(Said::Rest(agreement).to(rest.from.node()));
     }
@@ -184,7 +184,8 @@ impl Quiescence {
         sleep: &mut Sleep,
         Activity { is_idle, is_used, shall_lead }: Activity,
     ) {
-        let (may_sleep, pulse) = (is_idle && shall_lead && Self::may_sleep(group, env), Self::pulse(env));
+        let (may_sleep, liveness) =
+            (is_idle && shall_lead && Self::may_sleep(group, env), Self::liveness(env));
         if is_idle && group.is_informed() && !group.node.is_leader() {
             *sleep = Sleep::Informed;
         }
@@ -202,7 +203,7 @@ impl Quiescence {
             return;
         }
         for to in asked_to_rest(&group.configuration, from) {
-            let rest = Rest { group: group.id, from, to, term, last, pulse, agrees: false };
+            let rest = Rest { group: group.id, from, to, term, last, liveness, agrees: false };
             env.peers.outgoing.push(Said::Rest(rest).to(to.node()));
         }
         *sleep = Sleep::Asking(0, Vec::new());
@@ -225,29 +226,29 @@ impl Quiescence {
 
     /// Tells the other nodes that this core is alive, and looks whether those are under whose pulse groups sleep here. Once in a tick.
     /// Returns the pulses that are lost.
-    pub fn keep_pulse(&mut self, env: &mut Env) -> Vec<Pulse> {
+    pub fn keep_liveness(&mut self, env: &mut Env) -> Vec<Liveness> {
         self.ticks += 1;
         if self.led > 0 && self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
-            let pulse = Said::Pulse(Self::pulse(env));
-            let pulses = self.listeners.iter().map(|listener| pulse.to(listener.node()));
-            env.peers.outgoing.extend(pulses);
+            let liveness = Said::Liveness(Self::liveness(env));
+            let liveness_beats = self.listeners.iter().map(|listener| liveness.to(listener.node()));
+            env.peers.outgoing.extend(liveness_beats);
         }
-        let register = &env.peers.register;
+        let cluster_view = &env.peers.cluster_view;
         let mut lost = Vec::new();
         self.trusted.retain_mut(|trusted| {
-            let heard = register.pulses_of(trusted.pulse);
+            let heard = cluster_view.liveness_beats_of(trusted.liveness);
             trusted.missed_ticks = if heard == trusted.heard { trusted.missed_ticks + 1 } else { 0 };
             trusted.heard = heard;
             let is_lost = trusted.missed_ticks >= env.election_ticks;
             if is_lost {
-                lost.push(trusted.pulse);
+                lost.push(trusted.liveness);
             }
             !is_lost
         });
         lost
     }
 
-    fn pulse(env: &Env) -> Pulse {
-        Pulse { node: env.layout.node, core: env.core, life: env.peers.life }
+    fn liveness(env: &Env) -> Liveness {
+        Liveness { node: env.layout.node, core: env.core, life: env.peers.life }
     }
 }

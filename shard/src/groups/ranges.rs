@@ -44,7 +44,7 @@ impl Groups {
     pub(super) fn note_hand_over(&mut self, at: usize) {
         let (Member { group, jobs, .. }, env) = (&self.members[at], &mut self.env);
         if jobs.has_work(group) {
-            env.attention.moving.insert(at);
+            env.active_groups.moving.insert(at);
             let soon = env.now.mono.plus_millis(POLL_MS);
             env.view.next_look = Some(env.view.next_look.map_or(soon, |look| look.min(soon)));
         }
@@ -64,10 +64,10 @@ impl Groups {
     /// Returns when to look again, in milliseconds.
     fn drive_jobs(&mut self, out: &mut dyn Replies) -> Option<u64> {
         let (mut places, mut soonest) = (Vec::new(), None);
-        self.env.attention.moving.take_into(&mut places);
+        self.env.active_groups.moving.take_into(&mut places);
         for at in places {
             if let Some(ms) = self.drive_job(at, out) {
-                self.env.attention.moving.insert(at);
+                self.env.active_groups.moving.insert(at);
                 soonest = soonest.into_iter().chain([ms]).min();
             }
         }

@@ -187,7 +187,7 @@ impl Groups {
         group.forget_rows(ReplyError::ReadOnly);
         group.lease.step_down();
         if group.id == CLOCK_GROUP && !self.env.peers.has_company() {
-            self.env.word.forsake();
+            self.env.allocator.forsake();
         }
         self.abandon(at, out);
         self.mark(at);

@@ -102,7 +102,7 @@ impl Groups {
     pub(super) fn answer_tokens(&mut self, out: &mut dyn Replies) {
         let now = self.env.now.mono;
         self.questions.tokens.retain(|&(to, since)| {
-            match self.env.word.take(1, now).or_else(|_| self.env.fetched.take(1, since)) {
+            match self.env.allocator.take(1, now).or_else(|_| self.env.fetched.take(1, since)) {
                 Ok(issued) => out.reply(to, Reply::Bulk(issued.base.0.to_string().as_bytes())),
                 Err(_) if now < since.plus_millis(self.env.options.wait_ms_max) && self.stopped.is_none() => {
                     return true;

@@ -16,7 +16,7 @@ use pinion_wal::{GroupId, Term};
 use super::env::POLL_MS;
 use super::{Groups, Member};
 use crate::Load;
-use crate::register::board::Note;
+use crate::cluster_view::board::Note;
 use crate::scheduler::report::{Leading, Report, Sent};
 use crate::scheduler::{Context, Outlook, Scheduler, Settings};
 

@@ -131,12 +131,12 @@ impl Groups {
 
     /// Seals memtables that are large or hold the log back, and tells the log what the tables hold.
     pub(super) fn oversee_space(&mut self) {
-        let is_short_of_space = self.env.peers.register.is_short_of_space();
+        let is_short_of_space = self.env.peers.cluster_view.is_short_of_space();
         if is_short_of_space {
             self.compact_for_space();
         }
-        for number in 0..self.env.attention.busy.len() {
-            let at = self.env.attention.busy.get(number);
+        for number in 0..self.env.active_groups.busy.len() {
+            let at = self.env.active_groups.busy.get(number);
             let member = &mut self.members[at];
             member.group.is_short_of_space = is_short_of_space;
             if member.group.state.is_installing() {

@@ -1,13 +1,13 @@
-//! Stores what reveals a member that has lost acknowledged entries: the [file of starts](crate::register::starts),
+//! Stores what reveals a member that has lost acknowledged entries: the [file of starts](crate::cluster_view::starts),
 //! and the commit index of each group. No request waits for either.
 
 use pinion_io::Mono;
-use pinion_io::disk::twin;
+use pinion_io::disk::dual_copy;
 use pinion_io::task::{Class, Join};
 use pinion_state::{CATALOG_GROUP, CLOCK_GROUP};
 
 use super::Groups;
-use crate::register::starts::FILE;
+use crate::cluster_view::starts::FILE;
 
 /// The progress of peers is stored at most once in this many milliseconds.
 const PROGRESS_MS: u64 = 5_000;
@@ -30,7 +30,7 @@ impl Groups {
         let (peers, cluster) = (&self.env.peers, self.env.layout.cluster);
         let id = peers.has_company().then_some(peers.life);
         if self.keeps_starts()
-            && let Err(cause) = peers.register.starts.load(&self.env.disk, cluster, id).await
+            && let Err(cause) = peers.cluster_view.starts.load(&self.env.disk, cluster, id).await
         {
             self.env.say(format!(
                 "cannot update the file {FILE}: {cause}. An older copy of a data directory may go unnoticed: check the disk"
@@ -42,7 +42,7 @@ impl Groups {
     #[inline(never)]
     pub(super) fn store_starts(&mut self) {
         let (peers, now) = (&self.env.peers, self.env.now.mono);
-        let starts = &peers.register.starts;
+        let starts = &peers.cluster_view.starts;
         starts.note_stable(self.env.core, self.env.wal.stable_blocks());
         if !self.keeps_starts() || self.starts_writer.task.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
@@ -58,7 +58,7 @@ impl Groups {
         let retries = has_failed == Some(true) && !starts.is_retired();
         if let Some(bytes) = starts.take_change(&peers.members, retries, now >= *progress_due) {
             let disk = self.env.disk.clone();
-            let write = async move { twin::replace(&disk, FILE, &bytes).await.is_err() };
+            let write = async move { dual_copy::replace(&disk, FILE, &bytes).await.is_err() };
             *task = Some(self.env.spawner.spawn_join(Class::Raft, write));
             *progress_due = now.plus_millis(PROGRESS_MS);
         }
@@ -72,7 +72,7 @@ impl Groups {
         if self.env.wal.writable().is_err() {
             return;
         }
-        for at in self.env.attention.awake.iter() {
+        for at in self.env.active_groups.awake.iter() {
             let (group, is_asleep) = (&self.members[at].group, self.members[at].sleep.is_asleep());
             // The timestamp group has no user data, and would keep the log of an idle node busy.
             if group.id != CLOCK_GROUP && group.state.is_running() && (is_asleep || group.node.has_paused()) {
@@ -86,7 +86,7 @@ impl Groups {
     #[inline]
     #[must_use]
     pub fn retirement(&self) -> Option<String> {
-        let starts = &self.env.peers.register.starts;
+        let starts = &self.env.peers.cluster_view.starts;
         let is_due = starts.is_retired() && self.keeps_starts();
         is_due.then(|| starts.retirement()).flatten().filter(|_| self.starts_writer.task.is_none())
     }

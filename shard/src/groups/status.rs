@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Groups, Member};
 use crate::group::load::RangeLoad;
-use crate::group::{Group, Rows, Standing};
+use crate::group::{Group, ReplicaHealth, Rows};
 
 /// How one replica stands. Nodes are named by their ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,9 +111,9 @@ impl Groups {
 
     /// How the replicas of those of these groups stand that live on this core.
     pub fn statuses(&self, groups: Range<GroupId>) -> impl Iterator<Item = ReplicaStatus> {
-        let closed = self.closed.range(groups.clone()).map(|(id, standing)| ReplicaStatus {
+        let closed = self.closed.range(groups.clone()).map(|(id, replica_health)| ReplicaStatus {
             group: id.0,
-            refuses: refusal(standing),
+            refuses: refusal(replica_health),
             ..ReplicaStatus::default()
         });
         let [first, end] =
@@ -146,7 +146,7 @@ impl Groups {
         let rows = group.machine.apply.tree().metrics();
         ReplicaStatus {
             group: group.id.0,
-            refuses: refusal(group.state.standing()),
+            refuses: refusal(group.state.replica_health()),
             leads: leader == Some(self.env.layout.node),
             votes: configuration.has(node.replica()) && !learns,
             learns,
@@ -257,9 +257,9 @@ impl Groups {
     }
 }
 
-fn refusal(standing: &Standing) -> Option<String> {
-    match standing {
-        Standing::Sound => None,
-        Standing::Damaged(why) | Standing::Halted(why) => Some(why.clone()),
+fn refusal(replica_health: &ReplicaHealth) -> Option<String> {
+    match replica_health {
+        ReplicaHealth::Healthy => None,
+        ReplicaHealth::Damaged(why) | ReplicaHealth::Halted(why) => Some(why.clone()),
     }
 }

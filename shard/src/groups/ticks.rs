@@ -2,7 +2,7 @@
 
 use pinion_state::catalog::Catalog;
 use pinion_state::catalog::settings::{ELECTION_TIMEOUT, Setting};
-use pinion_state::limits::{ELECTIONS_PER_TICK_MAX, RANK_PATIENCE_TICKS, TICK_MS};
+use pinion_state::limits::{ELECTIONS_PER_TICK_MAX, RANK_TIMEOUT_TICKS, TICK_MS};
 use pinion_state::{FIRST_DATA_GROUP, Replies};
 
 use super::quiescence::{Activity, Quiescence, Sleep};
@@ -24,7 +24,7 @@ impl Groups {
         let now = self.env.now.mono;
         let Some(due) = self.env.peers.next_tick.filter(|due| now >= *due && self.stopped.is_none()) else {
             // A node that is alone has no ticks.
-            if self.env.peers.register.starts.is_retired() {
+            if self.env.peers.cluster_view.starts.is_retired() {
                 self.store_starts();
             }
             return;
@@ -32,13 +32,13 @@ impl Groups {
         self.env.peers.next_tick = Some(now.plus_millis(TICK_MS));
         self.judge_fitness(due, out);
         self.store_commits();
-        self.env.attention.awake.retain(|at| !self.members[at].sleep.is_asleep());
+        self.env.active_groups.awake.retain(|at| !self.members[at].sleep.is_asleep());
         self.notice_damage();
         self.store_starts();
         self.note_first_copies();
         let mut campaigns = Vec::new();
-        for number in 0..self.env.attention.awake.len() {
-            let at = self.env.attention.awake.get(number);
+        for number in 0..self.env.active_groups.awake.len() {
+            let at = self.env.active_groups.awake.get(number);
             self.lull(at);
             self.look_for_leader(at);
             let Member { group, snapshots, sleep, .. } = &mut self.members[at];
@@ -55,7 +55,7 @@ impl Groups {
                 }
                 if let Some(overdue) = group.node.overdue_ticks() {
                     campaigns.push((
-                        (group.rank() * RANK_PATIENCE_TICKS).cast_signed() - overdue.cast_signed(),
+                        (group.rank() * RANK_TIMEOUT_TICKS).cast_signed() - overdue.cast_signed(),
                         at,
                     ));
                     continue;
@@ -80,7 +80,7 @@ impl Groups {
         self.begin_campaigns(campaigns, out);
         self.vacancies.tick(&mut self.env);
         self.close_unused(out);
-        self.keep_pulse();
+        self.keep_liveness();
         self.keep_for_laggards();
         self.spread_leaderships(out);
     }
@@ -117,7 +117,7 @@ impl Groups {
     /// Wakes all groups.
     pub(super) fn wake_all(&mut self) {
         for at in 0..self.members.len() {
-            self.env.attention.awake.insert(at);
+            self.env.active_groups.awake.insert(at);
             self.wake(at);
         }
     }
@@ -130,7 +130,7 @@ impl Groups {
         let Some(at) = self.position_of(rest.group) else {
             return self.vacancies.hear_request(rest, &mut self.quiescence, &mut self.env);
         };
-        if !rest.agrees && self.env.attention.dirty.has(at) {
+        if !rest.agrees && self.env.active_groups.dirty.has(at) {
             // A busy core gets the last heartbeat in the same turn, and must have answered it.
             self.advance(at, out);
         }
@@ -143,7 +143,7 @@ impl Groups {
     }
 
     fn lull(&mut self, at: usize) {
-        let is_busy = self.env.attention.busy.has(at) && !self.members[at].is_quiet(self.env.now.mono);
+        let is_busy = self.env.active_groups.busy.has(at) && !self.members[at].is_quiet(self.env.now.mono);
         let Member { group, sleep, snapshots, used, .. } = &mut self.members[at];
         let activity = Activity {
             // A sleeping leader would not hand over if that read hangs.
@@ -159,14 +159,14 @@ impl Groups {
     }
 
     /// Sends this core's pulse, and wakes the replicas whose leader's pulse has stopped.
-    fn keep_pulse(&mut self) {
-        let lost = self.quiescence.keep_pulse(&mut self.env);
+    fn keep_liveness(&mut self) {
+        let lost = self.quiescence.keep_liveness(&mut self.env);
         if lost.is_empty() {
             return;
         }
-        self.vacancies.lose_pulses(&lost);
+        self.vacancies.lose_liveness_beats(&lost);
         for Member { group, sleep, .. } in &mut self.members {
-            if matches!(sleep, Sleep::Following(pulse) if lost.contains(pulse)) {
+            if matches!(sleep, Sleep::Following(liveness) if lost.contains(liveness)) {
                 group.outside = None;
                 self.quiescence.rouse(group, &mut self.env, sleep);
             }

@@ -34,7 +34,7 @@ use super::Groups;
 use crate::clock::{OFFSET_MS_MAX, Oracle, Stored, shift_to};
 
 /// Who waits for timestamps of another node looks so often whether this one keeps the clock by now, in milliseconds.
-const LOOK_ABROAD_MS: u64 = 20;
+const LOOK_REMOTE_MS: u64 = 20;
 
 /// Why a reset of expiry time was not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -138,7 +138,7 @@ impl Groups {
     /// and the next start trusts the wall clock.
     pub(super) fn learn_time(&mut self, mut time_ms: u64) {
         if !self.env.peers.has_company() {
-            time_ms = self.env.word.unbounded_time_ms(self.env.now.mono).unwrap_or(time_ms);
+            time_ms = self.env.allocator.unbounded_time_ms(self.env.now.mono).unwrap_or(time_ms);
         }
         (self.env.time_ms, self.env.time_known_at) = (self.env.time_ms.max(time_ms), Some(self.env.now.mono));
     }
@@ -148,7 +148,7 @@ impl Groups {
         if self.env.peers.has_company() || self.env.wal.writable().is_ok() {
             return None;
         }
-        let stored = Stored { time_ms: self.env.word.grant().time_ms_max, ..Stored::default() };
+        let stored = Stored { time_ms: self.env.allocator.grant().time_ms_max, ..Stored::default() };
         let wall = self.env.now.shifted(self.env.peers.members.time_shift_ms);
         Some(stored.resume_ms(wall.wall_ms))
     }
@@ -156,7 +156,7 @@ impl Groups {
     fn oracle_time_ms(&self) -> Option<u64> {
         let now = self.env.now.mono;
         // `Word::time_ms` stands still until a late ceiling is renewed, which says nothing about the wall clock.
-        self.env.word.unbounded_time_ms(now).or_else(|| self.env.peers.gauge.time_ms(now))
+        self.env.allocator.unbounded_time_ms(now).or_else(|| self.env.peers.gauge.time_ms(now))
     }
 
     /// Lets the oracle follow its group, and proposes the ceilings it asks for.
@@ -208,7 +208,7 @@ impl Groups {
 
     /// When who waits for timestamps looks again. A sibling core that begins to issue them tells nobody; those of another node bring a turn.
     pub(super) fn next_look_for_time(&self) -> Mono {
-        let is_abroad = self.env.peers.has_company() && self.env.word.keeper() != self.env.layout.node.0;
-        self.env.now.mono.plus_millis(if is_abroad { LOOK_ABROAD_MS } else { 1 })
+        let is_remote = self.env.peers.has_company() && self.env.allocator.keeper() != self.env.layout.node.0;
+        self.env.now.mono.plus_millis(if is_remote { LOOK_REMOTE_MS } else { 1 })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pinion_state::transaction::{LockStatus, Open};
 
 use super::Groups;
-use crate::register::Register;
+use crate::cluster_view::ClusterView;
 
 impl Groups {
     /// Keeps track of whether a group leads and has open transactions.
@@ -14,16 +14,16 @@ impl Groups {
         let group = &self.members[at].group;
         let has_some = !group.machine.apply.state().transactions.open.is_empty() && group.leads_ready();
         if has_some {
-            self.env.attention.transacting.insert(at);
-        } else if self.env.attention.transacting.has(at) {
-            self.env.attention.transacting.retain(|other| other != at);
+            self.env.active_groups.transacting.insert(at);
+        } else if self.env.active_groups.transacting.has(at) {
+            self.env.active_groups.transacting.retain(|other| other != at);
         }
     }
 
     /// What the cores of this node know about the cluster, including whether it has transactions.
     #[must_use]
-    pub const fn register(&self) -> &Arc<Register> {
-        &self.env.peers.register
+    pub const fn cluster_view(&self) -> &Arc<ClusterView> {
+        &self.env.peers.cluster_view
     }
 
     /// See [`Options::linger_ms`](crate::Options::linger_ms).
@@ -47,16 +47,20 @@ impl Groups {
     /// Whether [`Groups::open_transactions`] has any.
     #[must_use]
     pub const fn has_open_transactions(&self) -> bool {
-        !self.env.attention.transacting.is_empty()
+        !self.env.active_groups.transacting.is_empty()
     }
 
     /// The transactions that are prepared or decided in the groups that this core leads.
     #[must_use]
     pub fn open_transactions(&self) -> Vec<Open> {
-        let groups = self.env.attention.transacting.iter().map(|at| &self.members[at].group);
+        let groups = self.env.active_groups.transacting.iter().map(|at| &self.members[at].group);
         let open = groups.flat_map(|group| {
             let open = group.machine.apply.state().transactions.open.iter();
-            open.map(|(id, standing)| Open { group: group.id, id: *id, standing: standing.clone() })
+            open.map(|(id, record_state)| Open {
+                group: group.id,
+                id: *id,
+                record_state: record_state.clone(),
+            })
         });
         open.collect()
     }

@@ -59,8 +59,8 @@ impl Groups {
         if !self.env.peers.has_company() {
             return;
         }
-        for number in 0..self.env.attention.busy.len() {
-            let at = self.env.attention.busy.get(number);
+        for number in 0..self.env.active_groups.busy.len() {
+            let at = self.env.active_groups.busy.get(number);
             if !self.members[at].snapshots.are_under_way() {
                 continue;
             }

@@ -18,7 +18,7 @@ use super::env::Env;
 use super::outside::{is_seek_due, seek};
 use super::quiescence::Quiescence;
 use super::status::ReplicaStatus;
-use crate::consensus::peer::{Notice, Pulse, Rest};
+use crate::consensus::peer::{Liveness, Notice, Rest};
 use crate::consensus::storage::LogPoint;
 use crate::group::Led;
 
@@ -56,7 +56,7 @@ struct Vacancy {
     notice: Option<PackedNotice>,
     has_expired: bool,
     /// The leader's core, while the group sleeps in a small cluster.
-    pulse: Option<Box<Pulse>>,
+    liveness: Option<Box<Liveness>>,
 }
 
 impl Vacancy {
@@ -90,7 +90,7 @@ pub(super) struct Vacancies {
 
 impl Vacancies {
     pub fn insert(&mut self, id: GroupId, remains: Remains) {
-        self.all.insert(id, Box::new(Vacancy { remains, notice: None, has_expired: false, pulse: None }));
+        self.all.insert(id, Box::new(Vacancy { remains, notice: None, has_expired: false, liveness: None }));
         self.awake.insert(id, 0);
     }
 
@@ -132,7 +132,8 @@ impl Vacancies {
         }
         self.seeking.remove(&id);
         let before = vacancy.led();
-        (vacancy.notice, vacancy.has_expired, vacancy.pulse) = (Some(PackedNotice::of(&notice)), false, None);
+        (vacancy.notice, vacancy.has_expired, vacancy.liveness) =
+            (Some(PackedNotice::of(&notice)), false, None);
         if vacancy.led() != before {
             self.changed.insert(id);
         }
@@ -142,20 +143,20 @@ impl Vacancies {
     /// The leader has asked to let the group sleep.
     pub fn hear_request(&mut self, rest: &Rest, quiescence: &mut Quiescence, env: &mut Env) {
         if !rest.agrees && self.notice(rest.group).is_some_and(|notice| notice.matches(rest)) {
-            self.sleep(rest.group, rest.pulse);
+            self.sleep(rest.group, rest.liveness);
             quiescence.agree(env, rest);
         }
     }
 
-    fn sleep(&mut self, id: GroupId, pulse: Pulse) {
+    fn sleep(&mut self, id: GroupId, liveness: Liveness) {
         self.awake.remove(&id);
-        self.all.entry(id).and_modify(|vacancy| vacancy.pulse = Some(Box::new(pulse)));
+        self.all.entry(id).and_modify(|vacancy| vacancy.liveness = Some(Box::new(liveness)));
     }
 
     /// Forgets the leaders whose pulse has stopped.
-    pub fn lose_pulses(&mut self, lost: &[Pulse]) {
+    pub fn lose_liveness_beats(&mut self, lost: &[Liveness]) {
         for (&id, vacancy) in &mut self.all {
-            if vacancy.pulse.take_if(|pulse| lost.contains(&**pulse)).is_some() {
+            if vacancy.liveness.take_if(|liveness| lost.contains(&**liveness)).is_some() {
                 vacancy.has_expired = true;
                 self.awake.insert(id, 0);
                 self.changed.insert(id);

@@ -115,7 +115,7 @@ fn a_split_is_not_undone_until_the_range_is_much_smaller_and_has_been_cold() {
 }
 
 #[test]
-fn evenly_loaded_and_idle_founding_groups_stay() {
+fn evenly_loaded_and_idle_bootstrap_groups_stay() {
     for slot in [[0, 0], [MIB, 100_000]] {
         let mut model = Model::new(1, 0, 8, 16);
         model.cluster.ranges[..4].iter_mut().for_each(|range| range.voters[0].core = Some(1));

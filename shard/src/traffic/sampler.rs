@@ -190,10 +190,10 @@ impl Sampler {
             if run.len() > hottest.0 {
                 hottest = (run.len(), slot);
             }
-            for (boundary, below) in [(slot, below), (slot + 1, below + run.len())] {
-                let candidate = ((2 * below).abs_diff(total), boundary);
-                if slots.start < boundary
-                    && boundary < slots.end
+            for (flush_point, below) in [(slot, below), (slot + 1, below + run.len())] {
+                let candidate = ((2 * below).abs_diff(total), flush_point);
+                if slots.start < flush_point
+                    && flush_point < slots.end
                     && median.is_none_or(|best| candidate < best)
                 {
                     median = Some(candidate);
@@ -207,7 +207,7 @@ impl Sampler {
         Traffic {
             reads_per_second: per_second(total - writes),
             writes_per_second: per_second(writes),
-            median_slot: median.map(|(_, boundary)| boundary),
+            median_slot: median.map(|(_, flush_point)| flush_point),
             hottest_slot: hottest.1,
             hottest_permille: (hottest.0 * 1_000 / total.max(1)) as u16,
             samples: total as u32,

@@ -1,7 +1,7 @@
 //! The apply pipeline turns committed entries into rows and replies.
 //!
 //! While memory holds the rows that commands need, they are executed one after the other without a
-//! queue. When one needs the disk, it and its successors enter the [queue](line), where independent
+//! queue. When one needs the disk, it and its successors enter the [queue](reorder_buffer), where independent
 //! commands overlap their reads. Commands always retire in log order: a command writes its rows,
 //! replies and publishes its timestamp only after all earlier ones have.
 //!
@@ -20,10 +20,10 @@ mod halt;
 mod hand_over;
 mod in_flight;
 mod journal;
-mod line;
 mod peek;
 mod prefetch;
 pub(crate) mod read;
+mod reorder_buffer;
 mod reply_cache;
 mod store;
 mod streamed;
@@ -38,18 +38,18 @@ use std::rc::Rc;
 use bytes::Bytes;
 use decode::{Item, Reading, Work};
 pub use halt::{Halt, HaltCause};
-pub use hand_over::{Awaited, Step, ingest};
+pub use hand_over::{Awaited, HandOverStep, ingest};
 use in_flight::InFlight;
-pub use line::Metrics;
-use line::{Line, Retired};
 use pinion_io::task::Spawner;
-use pinion_lsm::{Boundary, Tree};
+use pinion_lsm::{FlushPoint, Tree};
 pub(crate) use prefetch::Prefetch;
+pub use reorder_buffer::Metrics;
+use reorder_buffer::{ReorderBuffer, Retired};
 use reply_cache::{Admission, ReplyCache};
 use smallvec::SmallVec;
 pub use store::{Garbage, keyspace_guards};
+pub(crate) use store::{MetadataKey, live};
 use store::{Performed, Store};
-pub(crate) use store::{Place, live};
 
 use crate::census::{Census, Snapshot};
 use crate::command::execute::Env;
@@ -83,7 +83,7 @@ impl std::fmt::Debug for Apply {
             .field("applied", &self.applied)
             .field("last_submitted", &self.last_submitted)
             .field("reading", &self.reading.as_ref().map(|reading| reading.index))
-            .field("in_line", &self.line.len())
+            .field("in_line", &self.reorder_buffer.len())
             .field("sealing", &self.sealing)
             .field("halted", &self.halted)
             .finish_non_exhaustive()
@@ -95,7 +95,7 @@ enum Waiting {
     /// The configuration of the group from this entry on.
     Configuration(LogIndex, Term, Box<Configuration>),
     /// An entry that is a step of a hand-over.
-    Step(Committed, Box<Step>),
+    Step(Committed, Box<HandOverStep>),
 }
 
 /// Whether entries that were submitted are begun.
@@ -115,7 +115,7 @@ pub struct Apply {
     submitted_bytes: usize,
     last_submitted: LogIndex,
     reading: Option<Reading>,
-    line: Line,
+    reorder_buffer: ReorderBuffer,
     applied: (LogIndex, Term),
     published: Timestamp,
     /// The oracle's time of the command that was published last.
@@ -138,16 +138,21 @@ pub struct Apply {
 }
 
 impl Apply {
-    /// The state machine as the tables of `tree` hold it: at `boundary`. The first entry to submit is the one after it.
+    /// The state machine as the tables of `tree` hold it: at `flush_point`. The first entry to submit is the one after it.
     ///
     /// # Errors
     /// When the state in the boundary was written by a newer version.
-    pub fn open(tree: Tree, boundary: &Boundary, lanes: Lanes, spawner: Spawner) -> Result<Self, StateError> {
-        let mut state = State::decode(&boundary.state)?;
+    pub fn open(
+        tree: Tree,
+        flush_point: &FlushPoint,
+        lanes: Lanes,
+        spawner: Spawner,
+    ) -> Result<Self, StateError> {
+        let mut state = State::decode(&flush_point.state)?;
         let executed = std::mem::take(&mut state.within_entry).then_some(state.last);
         state.copied = false;
         state.tenure.fence.take_if(|_| pinion_io::planted::is("fence-lost-in-restart"));
-        let mut applied = boundary.index;
+        let mut applied = flush_point.index;
         if pinion_io::planted::is("replay-from-wrong-index") {
             applied.0 = applied.0.saturating_sub(1);
         }
@@ -160,8 +165,8 @@ impl Apply {
             submitted_bytes: 0,
             last_submitted: applied,
             reading: None,
-            line: Line::new(),
-            applied: (applied, boundary.term),
+            reorder_buffer: ReorderBuffer::new(),
+            applied: (applied, flush_point.term),
             published_of: if executed.is_some() { applied.next() } else { applied },
             sealing: false,
             intake: Intake::Open,
@@ -176,8 +181,8 @@ impl Apply {
 
     /// The state machine at another boundary of the same tree. What reads looked for is counted on.
     #[doc(hidden)]
-    pub fn reopen(&mut self, boundary: &Boundary, lanes: Lanes) -> Result<Self, StateError> {
-        let mut reopened = Self::open(self.tree().clone(), boundary, lanes, self.spawner().clone())?;
+    pub fn reopen(&mut self, flush_point: &FlushPoint, lanes: Lanes) -> Result<Self, StateError> {
+        let mut reopened = Self::open(self.tree().clone(), flush_point, lanes, self.spawner().clone())?;
         reopened.store.lookups = self.lookups().clone();
         reopened.store.garbage = self.store.garbage;
         reopened.replies.bytes_max = self.replies.bytes_max;
@@ -208,7 +213,7 @@ impl Apply {
     /// Forgets a halt and all that is in flight; executes and seals nothing any more. The entries after `submitted` are taken, and wait.
     #[doc(hidden)]
     pub fn give_up_rows(&mut self, submitted: LogIndex) {
-        self.line = Line::new();
+        self.reorder_buffer = ReorderBuffer::new();
         (self.submitted, self.submitted_bytes, self.last_submitted) = (VecDeque::new(), 0, submitted);
         (self.reading, self.halted, self.sealing, self.intake) = (None, None, false, Intake::Rowless);
     }
@@ -246,7 +251,7 @@ impl Apply {
     /// The digest, when nothing is in flight: it then belongs to the applied index.
     #[must_use]
     pub fn digest(&self) -> Option<Digest> {
-        let settled = self.reading.is_none() && self.line.is_empty() && self.halted.is_none();
+        let settled = self.reading.is_none() && self.reorder_buffer.is_empty() && self.halted.is_none();
         (settled && !self.lacks_rows()).then_some(self.store.state.digest)
     }
 
@@ -259,7 +264,7 @@ impl Apply {
     /// What the pipeline has done since it was opened.
     #[must_use]
     pub const fn metrics(&self) -> Metrics {
-        self.line.metrics
+        self.reorder_buffer.metrics
     }
 
     /// What reads looked for.
@@ -282,7 +287,7 @@ impl Apply {
     /// Whether the tree holds some rows of a command that is not published yet.
     #[doc(hidden)]
     pub fn is_writing(&self) -> bool {
-        self.line.is_writing()
+        self.reorder_buffer.is_writing()
     }
 
     #[doc(hidden)]
@@ -324,7 +329,7 @@ impl Apply {
     /// Whether everything submitted is applied, or held back.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        !self.has_entries() && self.line.is_empty() && !self.sealing
+        !self.has_entries() && self.reorder_buffer.is_empty() && !self.sealing
     }
 
     /// Whether an entry is begun and not all in line, or may be begun.
@@ -347,13 +352,13 @@ impl Apply {
     /// Whether commands wait until memtables have reached the disk.
     #[must_use]
     pub fn waits_for_room(&self) -> bool {
-        self.is_starved() && (self.has_entries() || !self.line.is_empty()) && self.halted.is_none()
+        self.is_starved() && (self.has_entries() || !self.reorder_buffer.is_empty()) && self.halted.is_none()
     }
 
     /// Whether [`Apply::run`] has something to do because a row was read: tasks that read rows tell nobody else.
     #[must_use]
     pub fn is_stirred(&self) -> bool {
-        self.halted.is_none() && self.line.is_stirred()
+        self.halted.is_none() && self.reorder_buffer.is_stirred()
     }
 
     /// Bytes of entries that were submitted and not decoded yet.
@@ -385,7 +390,7 @@ impl Apply {
         }
         next?;
         self.submitted_bytes += entry.data.len();
-        self.submitted.push_back(match Step::of_entry(&entry.data) {
+        self.submitted.push_back(match HandOverStep::of_entry(&entry.data) {
             Some(step) => Waiting::Step(entry, Box::new(step)),
             None => Waiting::Entry(entry),
         });
@@ -441,17 +446,17 @@ impl Apply {
             return Err(halt.clone());
         }
         // Most runs of most groups find nothing to execute.
-        let nothing = self.submitted.is_empty() && self.reading.is_none() && self.line.is_empty();
+        let nothing = self.submitted.is_empty() && self.reading.is_none() && self.reorder_buffer.is_empty();
         self.room_bytes = if nothing { usize::MAX } else { self.tree().room_bytes() };
         let may_reply = self.in_flight.is_empty() || out.takes_writes();
         self.run_bytes_max = if may_reply { APPLY_WRITTEN_BYTES_MAX } else { 0 };
         (self.store.written_bytes, self.replies.sent_bytes) = (0, 0);
-        self.store.journal.follow(out.interest(), || self.line.is_writing());
+        self.store.journal.follow(out.interest(), || self.reorder_buffer.is_writing());
         let result = if nothing && !self.sealing { Ok(false) } else { self.advance(commands_max, out) };
         if let Err(halt) = &result {
             self.halted = Some(halt.clone());
         }
-        self.line.metrics.fetched += self.store.lookups.fetched.take();
+        self.reorder_buffer.metrics.fetched += self.store.lookups.fetched.take();
         self.in_flight.forget(self.applied.0);
         if !self.in_flight.is_empty() {
             self.in_flight.tell(out);
@@ -474,7 +479,7 @@ impl Apply {
             return;
         }
         self.in_flight.abandon((self.published_of, self.published), out);
-        self.line.give_up_replies();
+        self.reorder_buffer.give_up_replies();
         self.reading.iter_mut().for_each(|reading| reading.answer = false);
         self.given_up = self.given_up.max(self.last_submitted);
     }
@@ -494,23 +499,24 @@ impl Apply {
             }
             self.retire(out)?;
             // A large command writes one slice per run, so that other groups get their turn.
-            if self.line.is_writing() {
-                self.line.start_early(&self.store);
+            if self.reorder_buffer.is_writing() {
+                self.reorder_buffer.start_early(&self.store);
                 return Ok(true);
             }
             self.seal_if_asked();
             let mut admitted = 0;
-            while admitted < left && self.has_entries() && self.line.has_room() {
+            while admitted < left && self.has_entries() && self.reorder_buffer.has_room() {
                 match self.admit(left - admitted, out)? {
                     0 => break,
                     more => admitted += more,
                 }
             }
             if admitted == 0 {
-                self.line.start_early(&self.store);
+                self.reorder_buffer.start_early(&self.store);
                 let is_paused = !self.may_write() && !self.is_starved() && self.run_bytes_max > 0;
-                let may_admit = (left == 0 || is_paused) && self.has_entries() && self.line.has_room();
-                return Ok(may_admit || is_paused && self.line.is_front_ready());
+                let may_admit =
+                    (left == 0 || is_paused) && self.has_entries() && self.reorder_buffer.has_room();
+                return Ok(may_admit || is_paused && self.reorder_buffer.is_front_ready());
             }
             left = left.saturating_sub(admitted);
         }
@@ -530,7 +536,7 @@ impl Apply {
     fn retire(&mut self, out: &mut dyn Replies) -> Result<(), Halt> {
         loop {
             let may_write = self.may_write();
-            match self.line.retire(&mut self.store, &mut self.replies, may_write, out)? {
+            match self.reorder_buffer.retire(&mut self.store, &mut self.replies, may_write, out)? {
                 Some(Retired::Command(entry, item)) => {
                     self.replies.trim(&mut self.store, item.env.at);
                     self.publish(entry, &item);
@@ -548,8 +554,8 @@ impl Apply {
     }
 
     fn seal_if_asked(&mut self) {
-        let is_begun =
-            !self.line.is_empty() || self.reading.as_ref().is_some_and(|reading| !reading.is_at_start());
+        let is_begun = !self.reorder_buffer.is_empty()
+            || self.reading.as_ref().is_some_and(|reading| !reading.is_at_start());
         if !self.sealing || is_begun && !self.is_starved() {
             return;
         }
@@ -557,16 +563,16 @@ impl Apply {
         let mut state = self.store.state.clone();
         (state.last, state.time_ms) = (self.published, self.published_time_ms);
         state.within_entry = self.published_of > self.applied.0;
-        let boundary = self.boundary(state);
-        self.store.tree.seal(boundary);
+        let flush_point = self.flush_point(state);
+        self.store.tree.seal(flush_point);
         self.sealing = false;
     }
 
     /// The boundary after the last applied entry, with this state. The memtable receives the cached replies.
     #[inline(never)]
-    fn boundary(&mut self, mut state: State) -> Boundary {
+    fn flush_point(&mut self, mut state: State) -> FlushPoint {
         state.replies = self.replies.flush(&mut self.store, state.last).into();
-        Boundary { index: self.applied.0, term: self.applied.1, state: state.encode() }
+        FlushPoint { index: self.applied.0, term: self.applied.1, state: state.encode() }
     }
 
     /// Decodes some commands; executes them when nothing is in flight, else puts them in line. Answers how many units of work
@@ -580,18 +586,18 @@ impl Apply {
         }
         let index = reading.index;
         let halt = |cause: HaltCause| Halt { index, cause };
-        let admitted = if self.line.is_empty() {
+        let admitted = if self.reorder_buffer.is_empty() {
             self.straight(&mut reading, left, out).map_err(halt)?
         } else {
             self.queued(&mut reading, left).map_err(halt)?
         };
         if !reading.is_done() {
             self.reading = Some(reading);
-        } else if self.line.is_empty() {
+        } else if self.reorder_buffer.is_empty() {
             self.applied = (index, reading.term);
             self.end_step();
         } else {
-            self.line.end(index, reading.term);
+            self.reorder_buffer.end(index, reading.term);
         }
         Ok(admitted.max(1))
     }
@@ -602,7 +608,7 @@ impl Apply {
         }
         // A configuration or a step changes the state at once, so everything before it must have retired.
         let is_early = matches!(self.submitted.front(), Some(Waiting::Configuration(..) | Waiting::Step(..)))
-            && (!self.line.is_empty() || self.awaited().is_some());
+            && (!self.reorder_buffer.is_empty() || self.awaited().is_some());
         if self.sealing || self.is_held() || is_early {
             return None;
         }
@@ -635,14 +641,14 @@ impl Apply {
         loop {
             self.open_window(reading, &data, &mut window)?;
             for (number, opened) in window.iter().enumerate() {
-                if number > 0 && !(self.line.is_empty() && self.may_write()) {
+                if number > 0 && !(self.reorder_buffer.is_empty() && self.may_write()) {
                     reading.rewind(&opened.item, &mut self.store.state);
                     return Ok(done);
                 }
                 self.execute(reading.index, &data, opened, out)?;
                 done += 1;
             }
-            if reading.is_done() || done >= left || !(self.line.is_empty() && self.may_write()) {
+            if reading.is_done() || done >= left || !(self.reorder_buffer.is_empty() && self.may_write()) {
                 return Ok(done);
             }
         }
@@ -709,19 +715,21 @@ impl Apply {
                     return Ok(());
                 }
                 Admission::NeedsDisk(_) => {
-                    return Ok(self.line.admit(&self.store, entry, data, item.clone(), false)?);
+                    return Ok(self.reorder_buffer.admit(&self.store, entry, data, item.clone(), false)?);
                 }
             }
         }
         let answer = |reply: Reply<'_>| self.replies.answer(data, item, reply, out);
         match self.store.perform(work, place.as_ref(), only_key.as_ref(), &item.env, answer)? {
             Performed::Done => {
-                self.line.metrics.straight += 1;
+                self.reorder_buffer.metrics.straight += 1;
                 self.replies.trim(&mut self.store, item.env.at);
                 self.publish(entry, item);
                 self.store.journal.end(out);
             }
-            Performed::NeedsTask => self.line.admit(&self.store, entry, data, item.clone(), true)?,
+            Performed::NeedsTask => {
+                self.reorder_buffer.admit(&self.store, entry, data, item.clone(), true)?
+            }
         }
         Ok(())
     }
@@ -729,9 +737,9 @@ impl Apply {
     /// Puts commands of an entry in line, as many as it takes.
     fn queued(&mut self, reading: &mut Reading, left: usize) -> Result<usize, HaltCause> {
         let mut done = 0;
-        while done < left && self.line.has_room() {
+        while done < left && self.reorder_buffer.has_room() {
             let Some(item) = reading.next(&mut self.store.state)? else { break };
-            self.line.admit(&self.store, reading.index, &reading.data, item, false)?;
+            self.reorder_buffer.admit(&self.store, reading.index, &reading.data, item, false)?;
             done += 1;
         }
         Ok(done)
@@ -745,6 +753,6 @@ type Window<'d> = SmallVec<[Opened<'d>; PREFETCH_COMMANDS]>;
 struct Opened<'d> {
     item: Item,
     work: Work<'d>,
-    place: Option<Place>,
+    place: Option<MetadataKey>,
     only_key: Option<crate::Key<'d>>,
 }

@@ -82,8 +82,8 @@ pub struct GroupRecord {
     #[serde(default)]
     pub changed_ms: u64,
     /// Where it began, unless the cluster was founded with it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founding: Option<Voters>,
+    #[serde(rename = "founding", default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Voters>,
 }
 
 /// A durable change of ranges or replicas. A group takes part in one job at a time.

@@ -50,7 +50,7 @@ pub struct GroupSpec {
 
 /// Identities that the first start gives a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Founding {
+pub struct Bootstrap {
     /// The cluster.
     pub cluster: ClusterId,
     /// The node, in 48 bits and not 0.
@@ -63,7 +63,7 @@ pub struct Founding {
     pub placement: Vec<VoterSet>,
 }
 
-impl Founding {
+impl Bootstrap {
     /// Of a node that stands alone.
     #[must_use]
     pub fn alone(cluster: ClusterId, node: NodeId) -> Self {
@@ -79,7 +79,7 @@ pub struct Wanted {
     /// Data groups, when the flags name a number.
     pub groups: Option<u32>,
     /// Identities for a first start.
-    pub founding: Founding,
+    pub bootstrap: Bootstrap,
 }
 
 /// The layout of a node. See the module page.
@@ -128,7 +128,7 @@ impl Layout {
             slots: first_slot(position)..first_slot(position + 1),
             core: CoreId(0),
         });
-        let Founding { cluster, node, founders, replication_factor, placement } = &wanted.founding;
+        let Bootstrap { cluster, node, founders, replication_factor, placement } = &wanted.bootstrap;
         let replica = |&node: &NodeId| ReplicaId::new(node, FIRST_INCARNATION);
         let mut founders: Vec<ReplicaId> = founders.iter().map(replica).collect();
         tiny_sort::unstable::sort(&mut founders);
@@ -206,7 +206,7 @@ impl Layout {
     /// The configuration of a group when it was founded.
     #[must_use]
     pub fn first_configuration(&self, group: GroupId) -> Configuration {
-        if let Some(voters) = self.homes.as_ref().and_then(|homes| homes.get(group)?.founding.as_ref()) {
+        if let Some(voters) = self.homes.as_ref().and_then(|homes| homes.get(group)?.bootstrap.as_ref()) {
             return homes::first_configuration(voters);
         }
         let position = group.0.checked_sub(FIRST_DATA_GROUP.0);
@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     pub fn wanted(cores: u16, groups: Option<u32>) -> Wanted {
-        Wanted { cores, groups, founding: Founding::alone(ClusterId(0xabcd), NodeId(1)) }
+        Wanted { cores, groups, bootstrap: Bootstrap::alone(ClusterId(0xabcd), NodeId(1)) }
     }
 
     #[test]

@@ -131,7 +131,7 @@ pub const RANK_TICKS: usize = 2;
 /// A core begins so many elections in a tick at most, and hands so many leaderships over: with thousands at once, none would end in time.
 pub const ELECTIONS_PER_TICK_MAX: usize = 128;
 /// Where more are due, a campaign counts as so many ticks younger for each voter that shall rather lead.
-pub const RANK_PATIENCE_TICKS: usize = 100;
+pub const RANK_TIMEOUT_TICKS: usize = 100;
 /// A core is unfit to lead when a write to its log takes this many milliseconds. One stall counts for at most as long.
 pub const SLOW_MS: u64 = 300;
 /// It stays so for so many milliseconds after the last sign of it.
@@ -324,7 +324,7 @@ pub const PIECES_AHEAD: usize = 4;
 /// A piece that did not come is asked for again after so many milliseconds.
 pub const PIECE_AGAIN_MS: u64 = 500;
 /// A snapshot of which nothing came for so many milliseconds is given up.
-pub const PIECE_PATIENCE_MS: u64 = 5_000;
+pub const PIECE_TIMEOUT_MS: u64 = 5_000;
 /// Pieces that a core reads for other nodes at a time. Those that are asked for meanwhile are asked for again.
 pub const PIECES_READ_MAX: usize = 16;
 /// Snapshots that a core takes in at a time.
@@ -354,7 +354,7 @@ const _: () =
 const _: () = assert!(SNAPSHOTS_TAKEN_MAX as u64 * 1_000 / PIECES_PER_SECOND_MIN < PIECE_AGAIN_MS);
 const _: () = assert!(PIECE_BYTES_MAX.is_multiple_of(pinion_io::disk::BLOCK_BYTES));
 const _: () = assert!(2 * pinion_lsm::SNAPSHOT_WAIT_MILLIS_MAX < PIECE_AGAIN_MS);
-const _: () = assert!(2 * PIECE_AGAIN_MS < PIECE_PATIENCE_MS && PIECE_PATIENCE_MS < SNAPSHOT_KEPT_MS);
+const _: () = assert!(2 * PIECE_AGAIN_MS < PIECE_TIMEOUT_MS && PIECE_TIMEOUT_MS < SNAPSHOT_KEPT_MS);
 
 /// A core that was not answered by the oracle asks again after so many milliseconds.
 pub const ASK_AGAIN_MS: u64 = 200;
@@ -396,7 +396,7 @@ pub(crate) const FORGET_MS: u64 = 100;
 /// The interval at which recovery looks at open transactions, in milliseconds.
 pub(crate) const RECOVERY_LOOK_MS: u64 = 100;
 /// A secondary asks the primary after this many milliseconds, and then at this interval.
-pub(crate) const PREPARED_PATIENCE_MS: u64 = 200;
+pub(crate) const PREPARED_TIMEOUT_MS: u64 = 200;
 /// A primary keeps a decision for a silent coordinator for this many milliseconds.
 pub(crate) const DECISION_KEPT_MS: u64 = 60_000;
 

@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn its_version_tells_where_a_boundary_stands_and_whence_the_rows_came() {
+    fn its_version_tells_where_a_flush_point_stands_and_whence_the_rows_came() {
         let founded = State { configuration: None, ..sample() };
         for (within_entry, copied, version) in [(true, false, 2), (false, true, 3), (true, true, 4)] {
             for (sample, version) in [(&founded, version), (&sample(), version + 4)] {

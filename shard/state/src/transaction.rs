@@ -40,7 +40,7 @@ pub use crate::command::tx::{
     Abort, Answer, AppendedRows, Footprint, LentRows, Link, LocalGroups, Ranges, Request, Scope, Statistics,
 };
 pub use crate::encoding::key::RECORD_KEYSPACE;
-pub use crate::replicated::records::{Open, Standing, TransactionId};
+pub use crate::replicated::records::{Open, RecordState, TransactionId};
 use pinion_wal::GroupId;
 
 use crate::Slot;

@@ -1,5 +1,4 @@
-//! Nodes that replicate their groups, in one thread on virtual time, with a network that loses, repeats, delays and cuts
-//! (feature `harness`).
+//! Nodes that replicate their groups, in one thread on virtual time, with a network that loses, repeats, delays and cuts.
 //!
 //! A seed draws a [`Plan`], and [`run`] carries it out: clients count in every group while nodes crash, pause, lose each other, come and go,
 //! then what was broken is healed. Judged are, after every turn, what must hold among the nodes (`judge`); of every answer, that it fits an
@@ -11,7 +10,7 @@ mod faults;
 mod history;
 mod judge;
 mod network;
-mod place;
+mod node_slot;
 #[cfg(test)]
 mod placed;
 mod plan;
@@ -43,8 +42,8 @@ pub use disturber::{Disturber, Subject};
 use history::History;
 pub use judge::{Judge, Nodes};
 use network::Network;
-use place::Place;
-pub use plan::{Change, Fault, KEEPER, Plan, Step, Trouble, Weather};
+use node_slot::NodeSlot;
+pub use plan::{Change, Fault, KEEPER, Plan, PlannedFault, Trouble, Weather};
 
 /// Bugs of replication, leases, time and membership that simulated clusters must find.
 pub const PLANTED: [&str; 18] = [
@@ -244,7 +243,7 @@ pub fn are_silent(seed: u64, now: Mono) -> bool {
 
 /// See the module page.
 struct Cluster {
-    places: Vec<Place>,
+    places: Vec<NodeSlot>,
     network: Network,
     now: Mono,
     /// Time passes no further than to here in one step.
@@ -300,7 +299,7 @@ impl Cluster {
             if seed % 5 < 2 {
                 options.groups_options.append_bytes_max = 0;
             }
-            Place::new(options, at < size.nodes)
+            NodeSlot::new(options, at < size.nodes)
         };
         Self {
             places: (0..size.places).map(place).collect(),
@@ -482,7 +481,7 @@ impl Cluster {
     }
 
     fn describe(&self) -> String {
-        let place = |place: &Place| {
+        let place = |place: &NodeSlot| {
             let Some(node) = &place.node else { return "down".to_owned() };
             node.cores().iter().map(pinion_shard::Groups::describe).collect::<Vec<_>>().join(", ")
         };

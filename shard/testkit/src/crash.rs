@@ -1,4 +1,4 @@
-//! A node on a simulated disk, crashed at every operation (feature `harness`).
+//! A node on a simulated disk, crashed at every operation.
 //!
 //! [`SimNode`] runs the groups of all cores of a node in one thread on virtual time. [`run`] gives it a scripted load,
 //! stops its disk after every possible number of operations, lets a pattern decide what survives, opens the directory

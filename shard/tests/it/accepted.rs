@@ -9,9 +9,9 @@ use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
 use pinion_shard::directory::loss::{Accepted, LossError, accept_loss};
 use pinion_shard::directory::rehome::RehomeError;
-use pinion_shard::{OpenError, Standing};
+use pinion_shard::{OpenError, ReplicaHealth};
 use pinion_shard_testkit::crash::{Load, SimNode, SimOptions, StartError};
-use pinion_state::layout::{self, Founding, Wanted};
+use pinion_state::layout::{self, Bootstrap, Wanted};
 use pinion_state::{ClusterId, NodeId};
 use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 use pinion_wal::{EntryRef, GroupId, HardState, LogId, LogIndex, Term, Wal};
@@ -72,7 +72,7 @@ fn damaged(image: &Image, mut whole: u64) -> Image {
 
 fn is_damaged(node: &SimNode, group: GroupId) -> bool {
     let core = &node.cores()[usize::from(node.layout().core_of(group).0)];
-    matches!(core.standing(group), Some(Standing::Damaged(_)))
+    matches!(core.replica_health(group), Some(ReplicaHealth::Damaged(_)))
 }
 
 /// How many damaged places the log of core 1 tells of.
@@ -129,8 +129,8 @@ impl Ticks for Still {
 fn accept(sim: &mut SimDisk, group: GroupId) -> Option<Result<Accepted, LossError>> {
     let (disk, tasks) = (Disk::new(), Tasks::new(Rc::new(Still(Cell::new(0)))));
     let engine = Engine::new(disk.clone(), tasks.spawner(), Cache::new(1 << 20), options(LARGE).rows);
-    let founding = Founding::alone(ClusterId(1), NodeId(1));
-    let wanted = Wanted { cores: 2, groups: Some(GROUPS), founding };
+    let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
+    let wanted = Wanted { cores: 2, groups: Some(GROUPS), bootstrap };
     let work = async {
         let layout = layout::open(&disk, &wanted).await.expect("the directory has a layout");
         accept_loss(&disk, &engine, &layout, group, &pinion_wal::Options::tiny()).await

@@ -6,8 +6,8 @@ mod small;
 
 use pinion_io::disk::{Disk, block_on};
 use pinion_io::task::Tasks;
-use pinion_lsm::{Boundary, Cache, Engine, FlushState, Timestamp, TreeId};
-use pinion_shard::{After, Groups, Options, Standing};
+use pinion_lsm::{Cache, Engine, FlushPoint, FlushState, Timestamp, TreeId};
+use pinion_shard::{After, Groups, Options, ReplicaHealth};
 use pinion_shard_testkit::crash::{SimNode, SimOptions};
 use pinion_state::operation::Encode;
 use pinion_state::operation::transaction::Lock;
@@ -219,7 +219,7 @@ fn a_read_at_an_old_timestamp_does_not_see_later_writes() {
 fn served_then_written() -> Option<String> {
     let mut node = fresh();
     assert_eq!(write(&mut node, 1, &[("k", "old")]), ok());
-    let at = Timestamp::from_millis(node.cores()[0].word().next().millis() + 3);
+    let at = Timestamp::from_millis(node.cores()[0].allocator().next().millis() + 3);
     node.read_at(GROUP, get("k"), at, to(7, 0));
     let first = node.take_reply(to(7, 0));
     assert_eq!(first, bulk("old"));
@@ -247,13 +247,13 @@ fn without_a_disk_the_ceiling_runs_out() {
     let done = node.disk_mut().completed();
     node.disk_mut().halt_after(Some(done));
     let start = node.now().mono;
-    let ceiling = node.cores()[0].word().grant().ceiling;
+    let ceiling = node.cores()[0].allocator().grant().ceiling;
     for second in 1..=8 {
         node.turn_at(start.plus_millis(second * 500));
     }
     let now = node.now().mono;
-    assert_eq!(node.cores()[0].word().grant().ceiling, ceiling);
-    assert!(node.cores()[0].word().take(1, now).is_err());
+    assert_eq!(node.cores()[0].allocator().grant().ceiling, ceiling);
+    assert!(node.cores()[0].allocator().take(1, now).is_err());
     node.submit(GROUP, sets(1, &[("k", "v")]));
     node.turn_at(now.plus_millis(1));
     assert_eq!(node.take_reply(to(1, 0)), None);
@@ -273,7 +273,7 @@ fn timestamps_rise_across_restarts() {
     for (run, wall_ms) in walls.into_iter().enumerate() {
         let options = SimOptions { wall_ms, ..SimOptions::small(1, 1) };
         let mut node = start(sim, options);
-        let first = node.cores()[0].word().next();
+        let first = node.cores()[0].allocator().next();
         assert!(first > last.0, "run {run}: {first} is not above {}", last.0);
         assert_eq!(write(&mut node, 1, &[("k", &format!("{run}"))]), ok());
         assert!(node.run_idle());
@@ -282,9 +282,9 @@ fn timestamps_rise_across_restarts() {
         assert!(expected.contains(&time_ms), "run {run}: {time_ms} is outside {expected:?}");
         node.pass(900_000);
         let time_ms = node.cores()[0].time_ms();
-        let burst = node.cores()[0].word().take(2_000 << 16, node.now().mono);
+        let burst = node.cores()[0].allocator().take(2_000 << 16, node.now().mono);
         burst.expect("the ceiling lies three seconds ahead");
-        last = (node.cores()[0].word().next(), time_ms);
+        last = (node.cores()[0].allocator().next(), time_ms);
         sim = SimDisk::from_image(node.into_disk().crashed(Pattern::Nothing, 1), 2, Faults::default());
     }
 }
@@ -367,7 +367,11 @@ fn a_core_with_a_halted_group_sleeps() {
     assert_eq!(write(&mut node, 1, &[("k", "v")]), ok());
     node.submit(GROUP, broken(2, "w"));
     sleeps_for(&mut node, 40_000);
-    assert!(matches!(node.cores()[0].standing(GROUP), Some(Standing::Halted(_))), "{}", node.describe());
+    assert!(
+        matches!(node.cores()[0].replica_health(GROUP), Some(ReplicaHealth::Halted(_))),
+        "{}",
+        node.describe()
+    );
     assert_eq!(node.cores()[0].halted(), [GROUP], "told once");
     assert_eq!(write(&mut node, 3, &[("k", "x")]), error(ReplyError::ReadOnly));
 }
@@ -399,7 +403,11 @@ fn a_halted_group_gives_its_share_of_the_budget_back() {
         node.submit(GROUP, broken(slot, &value));
     }
     node.pass(100_000);
-    assert!(matches!(node.cores()[0].standing(GROUP), Some(Standing::Halted(_))), "{}", node.describe());
+    assert!(
+        matches!(node.cores()[0].replica_health(GROUP), Some(ReplicaHealth::Halted(_))),
+        "{}",
+        node.describe()
+    );
     assert_eq!(write_to(&mut node, GroupId(17), 9, &[("a", &value)]), ok());
     assert!(node.run_idle());
     assert_eq!(node.cores()[0].proposal_bytes(), 0);
@@ -489,20 +497,20 @@ fn damage_to_acknowledged_records_is_refused() {
             };
             assert!(node.run_ready(), "block {block} of {path}: {}", node.describe());
             node.pass(100_000);
-            let keeps_time = node.cores()[0].standing(CLOCK_GROUP) == Some(&Standing::Sound);
-            match node.cores()[0].standing(GROUP).unwrap() {
-                Standing::Sound => {
+            let keeps_time = node.cores()[0].replica_health(CLOCK_GROUP) == Some(&ReplicaHealth::Healthy);
+            match node.cores()[0].replica_health(GROUP).unwrap() {
+                ReplicaHealth::Healthy => {
                     assert_eq!(ask(&mut node, "k"), bulk("19"), "block {block} of {path}");
                     timeless += u32::from(!keeps_time);
                     let expected = if keeps_time { ok() } else { error(ReplyError::NoClock) };
                     assert_eq!(write(&mut node, 99, &[("k", "20")]), expected, "block {block} of {path}");
                 }
-                Standing::Damaged(why) => {
+                ReplicaHealth::Damaged(why) => {
                     assert!(why.contains("segment-"), "{why}");
                     assert_eq!(ask(&mut node, "k"), error(ReplyError::Damaged));
                     refused += 1;
                 }
-                Standing::Halted(why) => panic!("{why}"),
+                ReplicaHealth::Halted(why) => panic!("{why}"),
             }
         }
     }
@@ -528,8 +536,8 @@ fn with_state(image: &Image, group: GroupId, state: &'static [u8]) -> Image {
     let mut tasks = Tasks::new(std::rc::Rc::new(Still));
     let engine = Engine::new(disk.clone(), tasks.spawner(), Cache::new(0), pinion_lsm::Options::default());
     let seal = async {
-        let (tree, boundary) = engine.open_tree(TreeId(group.0)).await.expect("the rows are sound");
-        tree.seal(Boundary { state: state.into(), ..boundary });
+        let (tree, flush_point) = engine.open_tree(TreeId(group.0)).await.expect("the rows are sound");
+        tree.seal(FlushPoint { state: state.into(), ..flush_point });
         while tree.flush_state() != FlushState::Idle {
             disk.free_space().await.expect("the disk is sound");
         }
@@ -587,7 +595,7 @@ fn a_group_whose_rows_are_damaged_refuses_alone() {
     assert!(refused.1.to_string().contains("open it with the version that wrote it"), "{}", refused.1);
     for (image, bad, says) in images {
         let mut node = start(SimDisk::from_image(image, 3, Faults::default()), options.clone());
-        let Some(Standing::Damaged(why)) = node.cores()[0].standing(bad) else {
+        let Some(ReplicaHealth::Damaged(why)) = node.cores()[0].replica_health(bad) else {
             panic!("{}", node.describe())
         };
         assert!(why.contains(says), "{bad}: {why}");
@@ -595,7 +603,7 @@ fn a_group_whose_rows_are_damaged_refuses_alone() {
             let (read, written) = if group == bad {
                 (error(ReplyError::Damaged), error(ReplyError::Damaged))
             } else {
-                assert_eq!(node.cores()[0].standing(group), Some(&Standing::Sound));
+                assert_eq!(node.cores()[0].replica_health(group), Some(&ReplicaHealth::Healthy));
                 let written = if bad == CLOCK_GROUP { error(ReplyError::NoClock) } else { ok() };
                 (bulk(&value), written)
             };

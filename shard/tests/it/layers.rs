@@ -4,7 +4,6 @@ use pinion_testkit::layers::{Sources, is_within};
 
 /// The parts of `pinion-state`, lowest first.
 const STATE: &[&str] = &[
-    "planted",
     "future",
     "ids",
     "slot",
@@ -22,21 +21,21 @@ const STATE: &[&str] = &[
     "transaction",
     "snapshot",
     "apply",
+    "planted",
 ];
 
 /// The parts of this crate, lowest first.
 const SHARD: &[&str] = &[
-    "planted",
     "limits",
     "clock",
     "traffic",
     "scheduler",
     "consensus",
-    "register",
+    "cluster_view",
     "directory",
     "group",
     "groups",
-    "simulation",
+    "planted",
 ];
 
 fn assert_layered(package: &str, order: &[&str]) {

@@ -1,12 +1,12 @@
 //! The file `NODE` on a simulated disk.
 
 use pinion_io::disk::{Disk, block_on, run_until};
-use pinion_state::layout::{self, Founding, LayoutError, Wanted};
+use pinion_state::layout::{self, Bootstrap, LayoutError, Wanted};
 use pinion_state::{ClusterId, NodeId};
 use pinion_testkit::disk::{Faults, Image, PATTERNS, SimDisk};
 
 fn wanted(cores: u16, groups: Option<u32>) -> Wanted {
-    Wanted { cores, groups, founding: Founding::alone(ClusterId(77), NodeId(3)) }
+    Wanted { cores, groups, bootstrap: Bootstrap::alone(ClusterId(77), NodeId(3)) }
 }
 
 fn open(sim: &mut SimDisk, wanted: &Wanted) -> Result<layout::Layout, LayoutError> {
@@ -21,16 +21,17 @@ fn later_flags_do_not_change_the_layout() {
     let first = open(&mut sim, &wanted(2, None)).unwrap();
     assert_eq!((first.groups.len(), first.cores), (8, 2));
     assert_eq!(open(&mut sim, &wanted(2, Some(8))).unwrap(), first);
-    let other = Wanted { founding: Founding::alone(ClusterId(5), NodeId(9)), ..wanted(1, None) };
+    let other = Wanted { bootstrap: Bootstrap::alone(ClusterId(5), NodeId(9)), ..wanted(1, None) };
     assert_eq!(open(&mut sim, &other).unwrap(), first, "identities and homes stay as they are stored");
     let refused = open(&mut sim, &wanted(2, Some(4))).unwrap_err();
     assert_eq!(refused, LayoutError::Groups { stored: 8, wanted: 4 });
     let text = refused.to_string();
     assert!(text.contains(" 8 ") && text.contains(" 4"), "{text}");
     let founders = vec![NodeId(5), NodeId(4), NodeId(3)];
-    let together = Wanted { founding: Founding { founders, ..other.founding }, ..wanted(2, None) };
+    let together = Wanted { bootstrap: Bootstrap { founders, ..other.bootstrap }, ..wanted(2, None) };
     assert_eq!(open(&mut sim, &together).unwrap(), first, "who it was founded with stays as well");
-    let joined = Wanted { founding: Founding { node: NodeId(7), ..together.founding.clone() }, ..together };
+    let joined =
+        Wanted { bootstrap: Bootstrap { node: NodeId(7), ..together.bootstrap.clone() }, ..together };
     let mut fresh = SimDisk::new(2, Faults::default());
     let founded = open(&mut fresh, &joined).unwrap();
     assert!(founded.founders.len() == 3 && !founded.founders.contains(&founded.replica()));

@@ -2,7 +2,7 @@
 
 use pinion_io::disk::{Disk, block_on};
 use pinion_shard::directory::rehome::RehomeError;
-use pinion_shard::{OpenError, Standing};
+use pinion_shard::{OpenError, ReplicaHealth};
 use pinion_shard_testkit::crash::{Load, SimNode, SimOptions, StartError};
 use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Term, Wal};
@@ -52,9 +52,12 @@ fn a_group_without_a_record_beside_damage_is_not_new() {
         assert_eq!(group, GroupId(17));
         let mut node = start(&image, 2).unwrap_or_else(|why| panic!("{why}"));
         assert!(node.run_ready(), "{}", node.describe());
-        let standing = |group| node.cores()[usize::from(group == 17)].standing(GroupId(group));
-        assert_eq!((standing(16), standing(18)), (Some(&Standing::Sound), Some(&Standing::Sound)));
-        assert!(matches!(standing(17), Some(Standing::Damaged(_))), "{}", node.describe());
+        let replica_health = |group| node.cores()[usize::from(group == 17)].replica_health(GroupId(group));
+        assert_eq!(
+            (replica_health(16), replica_health(18)),
+            (Some(&ReplicaHealth::Healthy), Some(&ReplicaHealth::Healthy))
+        );
+        assert!(matches!(replica_health(17), Some(ReplicaHealth::Damaged(_))), "{}", node.describe());
         image = node.into_disk().crashed(Pattern::Everything, 1);
     }
 }
@@ -174,7 +177,7 @@ fn a_log_that_is_gone_is_refused() {
 
 /// D5: a directory whose founding a crash interrupted is founded by the next start, with whatever number of cores.
 #[test]
-fn an_interrupted_founding_goes_on() {
+fn an_interrupted_bootstrap_goes_on() {
     for halt in 1.. {
         let mut sim = SimDisk::new(halt, Faults::default());
         sim.halt_after(Some(halt));
@@ -220,9 +223,12 @@ fn a_group_that_halted_does_not_keep_the_others_from_starting() {
     for _ in 0..2 {
         let mut node = start(&image, 2).unwrap_or_else(|why| panic!("{why}"));
         assert!(node.run_ready(), "{}", node.describe());
-        let standing = |group| node.cores()[usize::from(group == 17)].standing(GroupId(group));
-        assert!(matches!(standing(17), Some(Standing::Halted(_))), "{}", node.describe());
-        assert_eq!((standing(16), standing(18)), (Some(&Standing::Sound), Some(&Standing::Sound)));
+        let replica_health = |group| node.cores()[usize::from(group == 17)].replica_health(GroupId(group));
+        assert!(matches!(replica_health(17), Some(ReplicaHealth::Halted(_))), "{}", node.describe());
+        assert_eq!(
+            (replica_health(16), replica_health(18)),
+            (Some(&ReplicaHealth::Healthy), Some(&ReplicaHealth::Healthy))
+        );
         node.pass(50_000);
         image = node.into_disk().crashed(Pattern::Everything, 1);
     }
@@ -241,7 +247,9 @@ fn a_group_that_halted_does_not_fill_the_log() {
     let image = with_an_entry_that_halts(node.into_disk().crashed(Pattern::Everything, 1), LogId(0));
     let sim = SimDisk::from_image(image, 1, Faults::default());
     let mut node = SimNode::start(sim, small()).unwrap_or_else(|refused| panic!("{}", refused.1));
-    let halted = |node: &SimNode| matches!(node.cores()[0].standing(GroupId(17)), Some(Standing::Halted(_)));
+    let halted = |node: &SimNode| {
+        matches!(node.cores()[0].replica_health(GroupId(17)), Some(ReplicaHealth::Halted(_)))
+    };
     assert!(node.run_ready() && halted(&node), "{}", node.describe());
     let applied = node.applied(GroupId(17));
     let bound = 2 * pinion_wal::Options::tiny().retained_bytes_max;

@@ -2,6 +2,7 @@
 #![expect(clippy::duplicate_mod, reason = "one source file is checked under two sets of atomics")]
 
 mod accepted;
+mod allocator_model;
 mod cluster;
 mod crash;
 mod digests;
@@ -14,4 +15,3 @@ mod operations;
 #[cfg(debug_assertions)]
 mod planted;
 mod stream_operations;
-mod word_model;

@@ -11,7 +11,7 @@ use pinion_state::operation::keyspace::{Reap, Transfer};
 use pinion_state::operation::list::{End, LInsert, LMPop, LMove, LRem, LSet, LTrim, Pop, Push};
 use pinion_state::operation::payload::Restore;
 use pinion_state::operation::reclaim::Reclaim;
-use pinion_state::operation::record::{Range, ReadRecords, Step, WriteRecords};
+use pinion_state::operation::record::{Range, ReadRecords, RecordStep, WriteRecords};
 use pinion_state::operation::sort::{Order, Pattern, SortStore};
 use pinion_state::operation::stream::{Id, Position};
 use pinion_state::operation::transaction::{Nothing, Pin};
@@ -42,7 +42,11 @@ fn samples() -> Vec<OperationBuf> {
     let positions = [Position::After(Id { ms: 5, sequence: 6 }), Position::End, Position::Undelivered];
     let sources = Sequence::pack(positions.map(|position| (key, position)), &mut sources);
     let range = Range { key, from: field, to: Some(value), is_reverse: true, count_max: 2, bytes_max: 3 };
-    let commit = [Step::Expect(range, 8 << 64 | 7), Step::ExpectTime(9), Step::Write(key, field, None)];
+    let commit = [
+        RecordStep::Expect(range, 8 << 64 | 7),
+        RecordStep::ExpectTime(9),
+        RecordStep::Write(key, field, None),
+    ];
     let path =
         Path { text: b"*", is_legacy: true, code: &[code::CHILD, code::WILDCARD, code::END, code::END] };
     let parameters = Parameters { capacity: 100, expansion: 2, precision: 7 };
@@ -92,11 +96,11 @@ fn samples() -> Vec<OperationBuf> {
             .encode(),
         BXRead { sources, count: 4, is_retry: true }.encode(),
         Pin { at: 5, lease_ms: 6, nothing: Nothing::default() }.encode(),
-        ReadRecords { steps: Sequence::pack([Step::Read(range)], &mut Vec::new()) }.encode(),
+        ReadRecords { steps: Sequence::pack([RecordStep::Read(range)], &mut Vec::new()) }.encode(),
         WriteRecords { steps: Sequence::pack(commit, &mut Vec::new()) }.encode(),
         WriteRecords {
             steps: Sequence::pack(
-                [Step::Timestamp, Step::Append(key, field, value), Step::Move(range, key)],
+                [RecordStep::Timestamp, RecordStep::Append(key, field, value), RecordStep::Move(range, key)],
                 &mut Vec::new(),
             ),
         }

@@ -9,12 +9,12 @@ use pinion_state::operation::{Encode, Operation, Sequence};
 
 /// Expands a line of bytes. A number is one byte, `#n` is a `u64`, and a letter is a string of length 1.
 fn bytes(line: &str) -> Vec<u8> {
-    let word = |word: &str| match (word.parse::<u8>(), word.strip_prefix('#')) {
+    let allocator = |allocator: &str| match (allocator.parse::<u8>(), allocator.strip_prefix('#')) {
         (Ok(byte), _) => vec![byte],
         (_, Some(number)) => number.parse::<u64>().expect("a number").to_le_bytes().to_vec(),
-        _ => [&[1, 0, 0, 0], word.as_bytes()].concat(),
+        _ => [&[1, 0, 0, 0], allocator.as_bytes()].concat(),
     };
-    line.split(' ').flat_map(word).collect()
+    line.split(' ').flat_map(allocator).collect()
 }
 
 #[test]

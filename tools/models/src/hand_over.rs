@@ -25,7 +25,7 @@ const NODES: usize = 5;
 /// Two groups exist at first. A split creates the third.
 const GROUPS: usize = 3;
 /// The first slot of the second group.
-const BOUNDARY: u16 = 8192;
+const FLUSH_POINT: u16 = 8192;
 /// The watched slot. It belongs to the first group, and a split moves it.
 const SLOT: Slot = Slot(4096);
 

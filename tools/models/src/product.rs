@@ -15,7 +15,9 @@ impl Hash for records::Records {
     /// The id of an attempt determines the rest of its record.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.forgotten.0, self.open.len()).hash(hasher);
-        self.open.iter().for_each(|(id, standing)| (id, std::mem::discriminant(standing)).hash(hasher));
+        self.open
+            .iter()
+            .for_each(|(id, record_state)| (id, std::mem::discriminant(record_state)).hash(hasher));
     }
 }
 

@@ -11,11 +11,11 @@ use pinion_lsm::{Cache, Engine};
 use pinion_runtime::{Inbox, Machine, Outbox};
 use pinion_server::turn::{Core, Settings};
 use pinion_server_testkit::{NodeOptions, SimHost, SimTicks, World};
-use pinion_shard::clock::Word;
+use pinion_shard::clock::TimestampAllocator;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_shard::directory::rehome::rehome;
-use pinion_shard::register::Register;
 use pinion_shard::{Groups, Setup};
-use pinion_state::layout::{self, Founding, Wanted};
+use pinion_state::layout::{self, Bootstrap, Wanted};
 use pinion_state::{ClusterId, CoreId, Layout, NodeId, Now};
 use pinion_testkit::disk::SimDisk;
 
@@ -131,13 +131,14 @@ fn open_cores(
 ) -> Result<Vec<TimedCore>, String> {
     let stalled = |_| "the disk has stopped".to_owned();
     let found = async {
-        let founding = Founding::alone(ClusterId(1), NodeId(1));
-        let wanted = Wanted { cores: options.cores, groups: Some(options.groups), founding };
+        let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
+        let wanted = Wanted { cores: options.cores, groups: Some(options.groups), bootstrap };
         let stored = layout::open(disk, &wanted).await.map_err(|e| e.to_string())?;
         rehome(disk, stored, options.cores, &options.shard.wal).await.map_err(|e| e.to_string())
     };
     let layout: Layout = run_until(disk, sim, None, found).map_err(stalled)??;
-    let (word, register) = (Arc::new(Word::new()), Arc::new(Register::new(layout.first_members())));
+    let (allocator, cluster_view) =
+        (Arc::new(TimestampAllocator::new()), Arc::new(ClusterView::new(layout.first_members())));
     let settings = Settings::new(CoreId(0), options.cores, layout.node);
     let mut machines = Vec::new();
     for core in (0..options.cores).map(CoreId) {
@@ -149,8 +150,8 @@ fn open_cores(
             disk: disk.clone(),
             spawner: tasks.spawner(),
             engine: Engine::new(disk.clone(), tasks.spawner(), cache, options.rows.clone()),
-            word: word.clone(),
-            register: register.clone(),
+            allocator: allocator.clone(),
+            cluster_view: cluster_view.clone(),
             seed: options.seed ^ u64::from(core.0) << 32,
             options: options.shard.clone(),
         };

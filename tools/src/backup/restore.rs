@@ -10,7 +10,7 @@ use pinion_io::crypto::Keys;
 use pinion_io::disk::direct::DirectDisk;
 use pinion_node::{Directory, LOCK_FILE};
 use pinion_shard::directory::recovery::Restore;
-use pinion_state::layout::{DATA_GROUPS_PER_CORE, Founding, MARKER};
+use pinion_state::layout::{Bootstrap, DATA_GROUPS_PER_CORE, MARKER};
 use pinion_state::limits::{DATA_GROUPS_MAX, MEMBERS_MAX, REPLICATION_FACTOR};
 use pinion_state::{ClusterId, NodeId};
 
@@ -134,8 +134,8 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     };
     let (cluster, node) =
         (ClusterId(u128::from_le_bytes(random()?)), NodeId(u64::from_le_bytes(random()?) >> 16 | 1));
-    let founding =
-        Founding { replication_factor: Some(options.replication_factor), ..Founding::alone(cluster, node) };
+    let bootstrap =
+        Bootstrap { replication_factor: Some(options.replication_factor), ..Bootstrap::alone(cluster, node) };
     crate::offline::raise_file_limit();
     let data_key = || random().expect("the kernel has just given random bytes");
     let keys = repository.keys.clone().map(|ring| Keys::new(ring, data_key));
@@ -147,7 +147,7 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
         crate::recover::settings(&[], keys.unwrap_or_default()),
     );
     let mut restore =
-        Restore::open(&mut disk, &settings, founding, groups).map_err(|error| stopped(&error))?;
+        Restore::open(&mut disk, &settings, bootstrap, groups).map_err(|error| stopped(&error))?;
     let (total, mut timer) = (layers.iter().map(|layer| layer.chunks).sum::<u64>(), EverySecond::new());
     if begun.is_some() {
         progress(format!(

@@ -14,7 +14,7 @@ use crate::login::Login;
 use crate::process::{Running, Server};
 
 /// The nodes have so long to find each other and to elect leaders.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Then they have so many seconds to spread these.
 const SPREAD_SECONDS: u64 = 15;
 /// A node that has ended is started again after this time: until then the others can be seen to go on without it.
@@ -54,7 +54,7 @@ pub fn run(options: &Options) -> Result<String, String> {
     println!("starting {} nodes, with their data and logs in {}", options.nodes, options.dir.display());
     for (number, node) in (1..).zip(&mut nodes) {
         let running = node.running.as_mut().expect("it was started above");
-        running.wait_until_ready(PATIENCE).map_err(|error| format!("node {number}: {error}"))?;
+        running.wait_until_ready(TIMEOUT).map_err(|error| format!("node {number}: {error}"))?;
         println!("node {number}: 127.0.0.1:{}, process {}", node.server.port, running.id());
     }
     if let Err(why) = within(SPREAD_SECONDS, || check_spread(options.port)) {

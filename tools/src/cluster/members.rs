@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Id};
 use pinion_node::{members_at, remove_member_at};
-use pinion_protocol::card::member_id;
 use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::handshake::member_id;
 use pinion_protocol::tls::{NodeFiles, NodeIdentity};
 use pinion_state::limits::REPLICATION_FACTOR;
 
@@ -107,15 +107,21 @@ impl Options {
 pub fn show(options: &Options) -> Result<String, String> {
     let mut text =
         format!("{:<12}  {:<21}  {:<21}  {:>5}  {}", "member", "address", "clients", "cores", "version");
-    for (id, card) in
+    for (id, handshake) in
         members_at(&options.peers(), options.identity()?.as_ref()).map_err(|error| error.to_string())?
     {
-        let _ = match card {
-            Some(card) => {
-                let named = |at: SocketAddr| Endpoint::of(card.client_host_name.as_ref(), at.ip(), at.port());
-                let clients = card.client_address(false).map(|at| named(at).to_string()).unwrap_or_default();
-                let address = card.endpoint().to_string();
-                write!(text, "\n{id:012x}  {address:<21}  {clients:<21}  {:>5}  {}", card.cores, card.version)
+        let _ = match handshake {
+            Some(handshake) => {
+                let named =
+                    |at: SocketAddr| Endpoint::of(handshake.client_host_name.as_ref(), at.ip(), at.port());
+                let clients =
+                    handshake.client_address(false).map(|at| named(at).to_string()).unwrap_or_default();
+                let address = handshake.endpoint().to_string();
+                write!(
+                    text,
+                    "\n{id:012x}  {address:<21}  {clients:<21}  {:>5}  {}",
+                    handshake.cores, handshake.version
+                )
             }
             None => write!(text, "\n{id:012x}  cannot be reached"),
         };
@@ -128,10 +134,10 @@ pub(super) fn confirm_removal(options: &Options, member: &str) -> Result<(), Str
     let Some(id) = member_id(member) else { return Ok(()) };
     let members =
         members_at(&options.peers(), options.identity()?.as_ref()).map_err(|error| error.to_string())?;
-    let cards = members.into_iter().filter_map(|(_, card)| card);
-    let Some(card) = cards.max_by_key(|card| card.members_version) else { return Ok(()) };
-    let voters = Vec::from_iter(card.members.iter().filter(|node| !card.readers.contains(node)));
-    let factor = usize::from(card.replication_factor.unwrap_or(REPLICATION_FACTOR));
+    let handshakes = members.into_iter().filter_map(|(_, handshake)| handshake);
+    let Some(handshake) = handshakes.max_by_key(|handshake| handshake.members_version) else { return Ok(()) };
+    let voters = Vec::from_iter(handshake.members.iter().filter(|node| !handshake.readers.contains(node)));
+    let factor = usize::from(handshake.replication_factor.unwrap_or(REPLICATION_FACTOR));
     if !voters.contains(&&id) || !(2..=factor).contains(&voters.len()) {
         return Ok(());
     }

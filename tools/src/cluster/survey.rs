@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use pinion_protocol::card::member_id;
+use pinion_protocol::handshake::member_id;
 use pinion_protocol::resp::reply::Value;
 use pinion_server::admin::replicas::{CoreStatus, NodeStatus};
 use pinion_shard::ReplicaStatus;

@@ -25,7 +25,7 @@ use pinion_testkit::disk::Image;
 use super::injector::{Counts, Plan, Realm};
 use super::network::{self, Network};
 use super::power_cut::disk::{self, Disk};
-use super::site::{REQUEST_PATIENCE, START, Site};
+use super::site::{REQUEST_TIMEOUT, START, Site};
 use super::{reshape, workloads};
 use crate::client::Client;
 use crate::cluster::nodes;
@@ -242,8 +242,8 @@ impl<'a> Shared<'a> {
     fn ask_on(&self, seed: u64) -> Result<(), String> {
         let mut rng = fastrand::Rng::with_seed(seed);
         while !self.over.load(Ordering::Relaxed) {
-            let patience = if rng.bool() { REQUEST_PATIENCE } else { HASTE };
-            let Ok(mut client) = self.site.connect(rng.usize(..self.site.servers.len()), patience) else {
+            let timeout = if rng.bool() { REQUEST_TIMEOUT } else { HASTE };
+            let Ok(mut client) = self.site.connect(rng.usize(..self.site.servers.len()), timeout) else {
                 std::thread::sleep(Duration::from_millis(50));
                 continue;
             };
@@ -389,7 +389,7 @@ fn longest_pause(answers: &mut [u64]) -> Duration {
 fn read(site: &Site, node: usize, command: &str) -> Result<Value, String> {
     let end = Instant::now() + START;
     while Instant::now() < end {
-        match site.connect(node, REQUEST_PATIENCE).and_then(|mut client| client.call(&words(command))) {
+        match site.connect(node, REQUEST_TIMEOUT).and_then(|mut client| client.call(&words(command))) {
             Ok(value @ Value::Bulk(_)) => return Ok(value),
             _ => std::thread::sleep(Duration::from_millis(50)),
         }

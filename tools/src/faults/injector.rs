@@ -20,7 +20,7 @@ use rustix::process::Signal;
 
 use super::network::Network;
 use super::network::switch::Way;
-use super::site::{PATIENCE, START, Site};
+use super::site::{START, Site, TIMEOUT};
 use crate::process::Running;
 
 /// Pauses between two faults, in milliseconds.
@@ -253,7 +253,7 @@ impl<'a> Plan<'a> {
         let end = Instant::now() + FILLING;
         let mut value = vec![0; LARGE_BYTES];
         while Instant::now() < end {
-            let Ok(mut client) = self.site.connect(self.rng.usize(..self.running.len()), PATIENCE) else {
+            let Ok(mut client) = self.site.connect(self.rng.usize(..self.running.len()), TIMEOUT) else {
                 continue;
             };
             self.rng.fill(&mut value);

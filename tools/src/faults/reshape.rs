@@ -7,7 +7,7 @@ use std::time::Duration;
 use pinion_state::SLOT_COUNT;
 use pinion_state::catalog::{Catalog, Request};
 
-use super::site::{PATIENCE, START, Site};
+use super::site::{START, Site, TIMEOUT};
 use crate::client::Client;
 use crate::cluster::catalog::{fetch, send};
 use crate::cluster::survey::within;
@@ -18,7 +18,7 @@ const PAUSE_MS_MAX: u64 = 1_000;
 const RANGES_MAX: usize = 8;
 
 fn catalog_at(site: &Site, node: usize) -> Option<(Client, Catalog)> {
-    let mut client = site.connect(node, PATIENCE).ok()?;
+    let mut client = site.connect(node, TIMEOUT).ok()?;
     let catalog = fetch(&mut client).flatten().ok()?;
     Some((client, catalog))
 }

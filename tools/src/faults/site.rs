@@ -15,9 +15,9 @@ use crate::cluster::nodes;
 use crate::process::{Running, Server};
 
 /// No answer takes longer while nothing is broken.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than the request timeout, within which a server answers even while its cluster is broken.
-pub const REQUEST_PATIENCE: Duration = Duration::from_secs(15);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The nodes have so long to start, and to agree in the end.
 pub const START: Duration = Duration::from_secs(180);
 
@@ -91,8 +91,8 @@ impl Site {
     ///
     /// # Errors
     /// When nobody listens there.
-    pub fn connect(&self, node: usize, patience: Duration) -> io::Result<Client> {
-        self.at(node, || Client::connect(("127.0.0.1", self.servers[node].0.port), patience))
+    pub fn connect(&self, node: usize, timeout: Duration) -> io::Result<Client> {
+        self.at(node, || Client::connect(("127.0.0.1", self.servers[node].0.port), timeout))
     }
 
     /// Says in the logs of all nodes what is done to them, so that each can be read by itself.
@@ -112,7 +112,7 @@ impl Site {
     /// # Errors
     /// When it does not.
     pub fn info(&self, node: usize, field: &str) -> Result<String, String> {
-        let mut client = self.connect(node, PATIENCE).map_err(|error| error.to_string())?;
+        let mut client = self.connect(node, TIMEOUT).map_err(|error| error.to_string())?;
         match client.call(&[b"INFO", b"cluster"]).map_err(|error| error.to_string())? {
             Value::Bulk(Some(text)) => {
                 let text = String::from_utf8_lossy(&text).into_owned();

@@ -29,7 +29,7 @@ use crate::login::Login;
 pub use verdict::{Phase, Report};
 
 /// Nothing of one phase takes longer than its own time and this, in nanoseconds.
-const PATIENCE_NANOS: u64 = 30_000_000_000;
+const TIMEOUT_NANOS: u64 = 30_000_000_000;
 /// Clients whose first answer is awaited: more would be lost in the server's backlog.
 const ARRIVING_MAX: usize = 512;
 /// Clients that connect between two looks at the others.
@@ -264,14 +264,14 @@ impl Storm<'_> {
     /// Clients connect, as fast as the server takes them.
     fn arrive(&mut self, roles: &[(Role, usize)]) -> Result<(), String> {
         let mut coming = roles.iter().flat_map(|&(role, count)| std::iter::repeat_n(role, count)).peekable();
-        let end = self.crowd.now() + PATIENCE_NANOS;
+        let end = self.crowd.now() + TIMEOUT_NANOS;
         // Of good clients that ask already some answers are always awaited.
         let asked = if self.next.is_some() { self.options.active } else { 0 };
         while coming.peek().is_some() || (self.next.is_none() && self.crowd.awaited() > 0) {
             if self.crowd.now() > end {
                 return Err(format!(
                     "after {} s {} clients still wait for their first answer, and {} have not come",
-                    PATIENCE_NANOS / 1_000_000_000,
+                    TIMEOUT_NANOS / 1_000_000_000,
                     self.crowd.awaited(),
                     coming.count()
                 ));
@@ -299,7 +299,7 @@ impl Storm<'_> {
 
     /// What was asked is answered, if the server has not lost it.
     fn settle(&mut self) -> Result<(), String> {
-        let end = self.crowd.now() + PATIENCE_NANOS;
+        let end = self.crowd.now() + TIMEOUT_NANOS;
         while self.crowd.awaited() > 0 && self.crowd.now() < end {
             self.turn(end)?;
         }

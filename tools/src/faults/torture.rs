@@ -22,16 +22,16 @@ pub use ground::{Ground, KeptCache};
 use pinion_protocol::resp::reply::Value;
 use setup::HandOvers;
 pub use setup::Setup;
-use writer::{Ended, Observer, PATIENCE, Tally, Writer};
+use writer::{Ended, Observer, TIMEOUT, Tally, Writer};
 
 use crate::client::Client;
 use crate::process::{Running, Server, free_port, sibling_program};
 
 /// A stop that was asked for must end within this time.
-const STOP_PATIENCE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A start, recovery included, must end within this time.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A life is short, so splits and merges follow each other closely.
 const RANGE_PAUSE_MS: u64 = 100;
@@ -229,7 +229,7 @@ impl<'a, G: Ground> Torture<'a, G> {
     fn start_and_check(&mut self) -> Result<Running, String> {
         let begun = Instant::now();
         let mut running = self.start()?;
-        running.wait_until_ready(START_PATIENCE).map_err(|e| format!("the server did not start: {e}"))?;
+        running.wait_until_ready(START_TIMEOUT).map_err(|e| format!("the server did not start: {e}"))?;
         self.report.start_max = self.report.start_max.max(begun.elapsed());
         self.check()?;
         Ok(running)
@@ -247,7 +247,7 @@ impl<'a, G: Ground> Torture<'a, G> {
 
     fn check(&mut self) -> Result<(), String> {
         let mut client =
-            Client::connect(("127.0.0.1", self.server.port), PATIENCE).map_err(|e| e.to_string())?;
+            Client::connect(("127.0.0.1", self.server.port), TIMEOUT).map_err(|e| e.to_string())?;
         for writer in &mut self.writers {
             writer.verify(&mut client).map_err(|ended| match ended {
                 Ended::Broken(broken) => broken.0,
@@ -280,7 +280,7 @@ impl<'a, G: Ground> Torture<'a, G> {
             std::thread::sleep(after_flush);
             self.report.resident_kib_max = self.report.resident_kib_max.max(running.resident_kib_max());
             let stopped = if gently {
-                running.stop(STOP_PATIENCE).map_err(|e| e.to_string()).and_then(|status| {
+                running.stop(STOP_TIMEOUT).map_err(|e| e.to_string()).and_then(|status| {
                     if status.success() { Ok(()) } else { Err(format!("stopped with {status}")) }
                 })
             } else {
@@ -311,7 +311,7 @@ impl<'a, G: Ground> Torture<'a, G> {
 
     fn last_check(&mut self) -> Result<(), String> {
         let running = self.start_and_check()?;
-        match running.stop(STOP_PATIENCE) {
+        match running.stop(STOP_TIMEOUT) {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => Err(format!("stopped with {status}")),
             Err(error) => Err(error.to_string()),
@@ -322,7 +322,7 @@ impl<'a, G: Ground> Torture<'a, G> {
 /// Has the server begin a flush, for the load alone fills no memtable in a life. Answers whether it agreed: its end may come first, and
 /// other servers do not know the command.
 fn flush(port: u16) -> bool {
-    let reply = Client::connect(("127.0.0.1", port), PATIENCE)
+    let reply = Client::connect(("127.0.0.1", port), TIMEOUT)
         .and_then(|mut client| client.call(&[b"PINION", b"FLUSH"]));
     reply.is_ok_and(|reply| !matches!(reply, Value::Error(_)))
 }

@@ -10,7 +10,7 @@ use pinion_protocol::resp::reply::Value;
 use pinion_simulator::Counts;
 use pinion_simulator::workload::{Call, Kind, Workload, is_io_error};
 
-use super::site::{REQUEST_PATIENCE, START, Site};
+use super::site::{REQUEST_TIMEOUT, START, Site};
 use crate::client::Client;
 
 /// The clients of each workload.
@@ -71,7 +71,7 @@ impl Driver<'_> {
     }
 
     fn connect(&self, rng: &mut fastrand::Rng) -> Option<Client> {
-        let client = self.site.connect(rng.usize(self.nodes.clone()), REQUEST_PATIENCE);
+        let client = self.site.connect(rng.usize(self.nodes.clone()), REQUEST_TIMEOUT);
         client.inspect_err(|_| std::thread::sleep(RECONNECT)).ok()
     }
 

@@ -44,18 +44,20 @@ fn watch(
     look: &mut dyn FnMut() -> Result<Sample, String>,
 ) -> Result<(), String> {
     let terminal_failed = |error: std::io::Error| format!("the terminal cannot be used: {error}");
-    let (mut interval, mut standing) = (Interval::between(&before, &before), false);
+    let (mut interval, mut replica_health) = (Interval::between(&before, &before), false);
     let mut next = Instant::now() + every;
     loop {
-        terminal.draw(|frame| view::draw(frame, address, &interval, standing)).map_err(terminal_failed)?;
+        terminal
+            .draw(|frame| view::draw(frame, address, &interval, replica_health))
+            .map_err(terminal_failed)?;
         match key_before(next).map_err(terminal_failed)? {
             Some(Key::Quit) => return Ok(()),
-            Some(Key::Stand) => standing = !standing,
+            Some(Key::Stand) => replica_health = !replica_health,
             Some(Key::Redraw) => {}
             None => {
                 next = Instant::now() + every;
                 let after = look()?;
-                if !standing {
+                if !replica_health {
                     interval = Interval::between(&before, &after);
                 }
                 before = after;

@@ -99,16 +99,16 @@ fn clients(frame: &mut Frame<'_>, area: Rect, interval: &Interval) {
     frame.render_widget(Paragraph::new(lines.collect::<Vec<_>>()).block(block), area);
 }
 
-/// Draws an interval of the server at `address`; `standing`: it stays as it is for now.
-pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing: bool) {
+/// Draws an interval of the server at `address`; `replica_health`: it stays as it is for now.
+pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, replica_health: bool) {
     let (stages, commands, syncs) = (interval.stages(), interval.commands(), interval.syncs());
     let height = |lines: usize, more: usize| Constraint::Length((lines + more) as u16);
     let untaken = if interval.untaken.is_empty() { 0 } else { interval.untaken.len().min(8) + 2 };
     let (followers, transactions) = (interval.followers(), interval.transactions());
     let sockets = interval.socket_waits();
-    let [waits, abroad, steps] =
+    let [waits, remote, steps] =
         [&sockets, &followers, &transactions].map(|lines| if lines.is_empty() { 0 } else { lines.len() + 3 });
-    let middle = (interval.stalls().len() + 2).max(interval.cores.len() + 3) + waits + abroad + steps;
+    let middle = (interval.stalls().len() + 2).max(interval.cores.len() + 3) + waits + remote + steps;
     let areas = Layout::vertical([
         Constraint::Length(1),
         height(stages.len(), 3),
@@ -129,7 +129,7 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
         height(interval.cores.len(), 3),
         Constraint::Fill(1),
         height(waits, 0),
-        height(abroad, 0),
+        height(remote, 0),
         height(steps, 0),
     ])
     .areas(left);
@@ -143,7 +143,7 @@ pub fn draw(frame: &mut Frame<'_>, address: &str, interval: &Interval, standing:
         clients(frame, client_area, interval);
     }
     durations(frame, command_area, " commands, by total time ", 18, &commands);
-    let keys = if standing { " q quit  space resume " } else { " q quit  space pause " };
+    let keys = if replica_health { " q quit  space resume " } else { " q quit  space pause " };
     frame.render_widget(Paragraph::new(keys).dim(), bottom);
 }
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use pinion_io::disk::rehearsal::Rehearsal;
+use pinion_io::disk::dry_run::DryRun;
 use pinion_io::disk::{Disk, block_on};
 use pinion_lsm::survey::Described;
 use pinion_state::{FIRST_DATA_GROUP, Layout, State};
@@ -15,7 +15,7 @@ use crate::recover::show_slots;
 /// The layout of a data directory. Its tables can be read without one.
 pub fn layout(root: &Path) -> Option<Layout> {
     let disk = Disk::new();
-    block_on(&disk, &mut Rehearsal::new(root).ok()?, None, pinion_state::layout::load(&disk)).ok()?
+    block_on(&disk, &mut DryRun::new(root).ok()?, None, pinion_state::layout::load(&disk)).ok()?
 }
 
 /// A group as of its last flush.
@@ -31,7 +31,7 @@ impl Tenure {
         Self {
             is_data: group >= FIRST_DATA_GROUP,
             core: layout.filter(|layout| layout.lists(group)).map(|layout| layout.core_of(group).0),
-            state: State::decode(&described.boundary.state).ok(),
+            state: State::decode(&described.flush_point.state).ok(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::task::Poll;
 use pinion_io::disk::direct::DirectDisk;
 use pinion_io::disk::{Disk, block_on};
 use pinion_io::task::Tasks;
-use pinion_lsm::{Boundary, Cache, Engine, Options, Timestamp, hash_of};
+use pinion_lsm::{Cache, Engine, FlushPoint, Options, Timestamp, hash_of};
 use pinion_runtime::Tsc;
 use pinion_state::{Key, REDIS_KEYSPACE, RowKind};
 use pinion_wal::{LogIndex, Term};
@@ -35,7 +35,7 @@ fn make(name: &str) -> PathBuf {
                 let cell = if number == 7 * flush { Cell::Tombstone } else { Cell::Inline(&value) };
                 tree.put(&row, hash_of(&row), Timestamp(flush * 1_000 + number), cell);
             }
-            tree.seal(Boundary { index: LogIndex(flush * 10), term: Term(1), ..Boundary::default() });
+            tree.seal(FlushPoint { index: LogIndex(flush * 10), term: Term(1), ..FlushPoint::default() });
             std::future::poll_fn(|context| {
                 if tree.is_idle() {
                     return Poll::Ready(());

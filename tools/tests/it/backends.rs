@@ -15,7 +15,7 @@ use crate::oracle::fresh_dir;
 const IO_URING: [i64; 3] = [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
 /// What Docker's default profile does.
 const DENY: SeccompAction = SeccompAction::Errno(libc::EPERM as u32);
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs `test` on a new thread with a filter for `calls`. The programs that it starts inherit the filter.
 fn filtered(calls: &[i64], action: SeccompAction, test: impl FnOnce() + Send) {
@@ -46,13 +46,13 @@ fn serve(name: &str, backend: &str) -> Option<Result<(String, String), String>> 
         ["--io-backend", backend, "--memory", "128MiB", "--groups", "1"].map(str::to_owned).into();
     let server = Server { program, data_dir: dir.join("data"), port: free_port().unwrap(), arguments };
     let mut running = server.start(&first_cpu()).unwrap();
-    let outcome = match running.wait_until_ready(PATIENCE) {
+    let outcome = match running.wait_until_ready(TIMEOUT) {
         Ok(()) => {
-            let mut client = Client::connect(("127.0.0.1", server.port), PATIENCE).unwrap();
+            let mut client = Client::connect(("127.0.0.1", server.port), TIMEOUT).unwrap();
             assert_eq!(client.call(&[b"SET", b"k", b"v"]).unwrap(), Value::Simple("OK".into()));
             let info = client.call(&[b"INFO", b"server"]).unwrap().text().unwrap();
             let shown = info.lines().find_map(|line| line.strip_prefix("multiplexing_api:")).unwrap();
-            assert!(running.stop(PATIENCE).unwrap().success());
+            assert!(running.stop(TIMEOUT).unwrap().success());
             Ok((shown.to_owned(), std::fs::read_to_string(dir.join("data.log")).unwrap()))
         }
         Err(error) => {

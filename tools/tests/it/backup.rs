@@ -28,7 +28,7 @@ impl Drop for Process {
 }
 
 /// A directory in which servers and tools run.
-struct Place {
+struct TestDirectory {
     dir: PathBuf,
     program: PathBuf,
 }
@@ -40,7 +40,7 @@ struct Node {
     _running: Running,
 }
 
-impl Place {
+impl TestDirectory {
     fn new(name: &str) -> Option<Self> {
         Some(Self { program: built::program("pinion")?, dir: oracle::fresh_dir(name) })
     }
@@ -123,7 +123,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TestDirectory {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.dir);
     }

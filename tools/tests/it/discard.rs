@@ -12,7 +12,7 @@ use pinion_tools::process::{Running, Server, free_port};
 
 use crate::{built, oracle};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn start(dir: &Path) -> Option<(Running, Client)> {
     let program = built::program("pinion")?;
@@ -21,8 +21,8 @@ fn start(dir: &Path) -> Option<(Running, Client)> {
     let port = free_port().expect("a port is free");
     let server = Server { program, data_dir: dir.join("data"), port, arguments };
     let mut running = server.start(&cpu).expect("it starts");
-    running.wait_until_ready(PATIENCE).expect("it serves");
-    Some((running, Client::connect(("127.0.0.1", port), PATIENCE).expect("it listens")))
+    running.wait_until_ready(TIMEOUT).expect("it serves");
+    Some((running, Client::connect(("127.0.0.1", port), TIMEOUT).expect("it listens")))
 }
 
 fn discard(arguments: &[&str]) -> (bool, String) {

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use crate::discard::contents;
 use crate::{built, oracle};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SECONDS: u64 = 60;
 const MARKER: &str = "s3cr3t";
 
@@ -74,8 +74,8 @@ impl Store {
             arguments,
         };
         let mut running = server.start(&pinion_runtime::pin::available()[0].to_string()).expect("it starts");
-        running.wait_until_ready(PATIENCE).map_err(|error| error.to_string())?;
-        Ok((running, Client::connect(("127.0.0.1", self.port), PATIENCE).expect("it listens")))
+        running.wait_until_ready(TIMEOUT).map_err(|error| error.to_string())?;
+        Ok((running, Client::connect(("127.0.0.1", self.port), TIMEOUT).expect("it listens")))
     }
 
     /// Writes markers until tables, blob files, the log and the load history have them.

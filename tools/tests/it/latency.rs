@@ -20,7 +20,7 @@ use crate::{built, oracle};
 
 const STALL: Duration = Duration::from_millis(300);
 const TRIES: usize = 30;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A server of two cores, if the machine has as many.
 struct Watched {
@@ -39,12 +39,12 @@ impl Watched {
         let cpus: Vec<String> =
             pinion_runtime::pin::available().iter().take(2).map(usize::to_string).collect();
         let mut running = server.start_with_log(&cpus.join(","), dir.join("log")).expect("it starts");
-        running.wait_until_ready(PATIENCE).expect("it serves");
+        running.wait_until_ready(TIMEOUT).expect("it serves");
         Some(Self { running, address: format!("127.0.0.1:{port}"), dir })
     }
 
     fn connect(&self) -> Client {
-        Client::connect(&self.address, PATIENCE).expect("it listens")
+        Client::connect(&self.address, TIMEOUT).expect("it listens")
     }
 
     /// What `pinionctl latency` prints.

@@ -9,7 +9,7 @@ use pinion_tools::process::{Server, free_port};
 
 use crate::{built, oracle};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn ranges_are_split_merged_and_drawn() {
@@ -18,7 +18,7 @@ fn ranges_are_split_merged_and_drawn() {
     let arguments = ["--memory", "128MiB", "--groups", "1"].map(str::to_owned).to_vec();
     let server = Server { program, data_dir: dir.join("data"), port, arguments };
     let mut running = server.start(&pinion_runtime::pin::available()[0].to_string()).expect("it starts");
-    running.wait_until_ready(PATIENCE).expect("it serves");
+    running.wait_until_ready(TIMEOUT).expect("it serves");
     let address = format!("127.0.0.1:{port}");
     // The output with single blanks between its words, as an error if the command fails.
     let ask = |line: &str| {
@@ -36,7 +36,7 @@ fn ranges_are_split_merged_and_drawn() {
             "{line}: {said}"
         );
     };
-    let mut client = Client::connect(&address, PATIENCE).expect("it listens");
+    let mut client = Client::connect(&address, TIMEOUT).expect("it listens");
     // Its slot is 12182, so its range is the larger one in the merge.
     client.call(&[b"SET", b"{foo}<&>", &[b'v'; 100_000]]).expect("it answers");
 
@@ -64,13 +64,13 @@ fn ranges_are_split_merged_and_drawn() {
     let transfer =
         || ask("group transfer 17 any --seconds 0").err().filter(is_gone).ok_or("it exists".to_owned());
     // A group without slots stays for 30 seconds.
-    within(30 + PATIENCE.as_secs(), transfer).expect("group 17 retires");
+    within(30 + TIMEOUT.as_secs(), transfer).expect("group 17 retires");
     says("cluster status", "all groups are healthy");
     says("group transfer 18 any", "group 18 is led by");
     ["status", "storage"].into_iter().for_each(|line| says(line, ""));
 
     let has_key = |text: &String| text.contains("12182 \"{foo}<&>\"");
-    within(PATIENCE.as_secs(), || {
+    within(TIMEOUT.as_secs(), || {
         Some(ask("keyviz --svg load.svg")?).filter(has_key).ok_or("no key".to_owned())
     })
     .expect("the key is listed");

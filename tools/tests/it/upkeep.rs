@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use pinion_tools::cluster::nodes::Options;
 use pinion_tools::cluster::survey::{Contact, Survey, within};
 use pinion_tools::faults::chaos::under_load;
-use pinion_tools::faults::site::{PATIENCE, START, Site};
+use pinion_tools::faults::site::{START, Site, TIMEOUT};
 use pinion_tools::faults::workloads;
 use pinion_tools::login::Login;
 use pinion_tools::process::Running;
@@ -72,7 +72,7 @@ impl Nodes {
     /// Waits until clients have written some more.
     fn see_writes(&self, node: usize) -> Result<(), String> {
         let count = || {
-            let reply = self.site.connect(node, PATIENCE).and_then(|mut it| it.call(&[b"GET", b"counter:0"]));
+            let reply = self.site.connect(node, TIMEOUT).and_then(|mut it| it.call(&[b"GET", b"counter:0"]));
             reply.ok()?.text()?.parse::<u64>().ok()
         };
         let above = |least| {

@@ -16,13 +16,13 @@ mod arena;
 mod buffer;
 pub mod direct;
 mod driver;
+pub mod dry_run;
+pub mod dual_copy;
 mod error;
 mod handle;
 mod lock;
 mod op;
-pub mod rehearsal;
 mod syncs;
-pub mod twin;
 #[doc(hidden)]
 pub mod volumes;
 

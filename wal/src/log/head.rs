@@ -6,7 +6,7 @@
 
 use pinion_io::collect::CollectTree as _;
 use pinion_io::crypto::KeyId;
-use pinion_io::disk::twin::{self, TwinError};
+use pinion_io::disk::dual_copy::{self, DualCopyError};
 use pinion_io::disk::{Disk, DiskError};
 
 use super::encryption::KeySet;
@@ -169,11 +169,11 @@ impl Head {
     /// Reads the head of the log in `dir`; `None` if there is none.
     pub async fn read(disk: &Disk, log: LogId, dir: &str) -> Result<Option<Self>, OpenError> {
         let path = format!("{dir}/HEAD");
-        match twin::read(disk, &path).await {
+        match dual_copy::read(disk, &path).await {
             Ok(None) => Ok(None),
             Ok(Some(content)) => Self::decode(log, &path, &content).map(Some),
-            Err(TwinError::Disk(error)) => Err(error.into()),
-            Err(TwinError::Damaged { path, expected, found }) => {
+            Err(DualCopyError::Disk(error)) => Err(error.into()),
+            Err(DualCopyError::Damaged { path, expected, found }) => {
                 Err(OpenError::Head(Damage { file: path, offset: 0, expected, found }))
             }
         }
@@ -181,7 +181,7 @@ impl Head {
 
     /// Replaces the head of the log in `dir`, durably.
     pub async fn replace(&self, disk: &Disk, log: LogId, dir: &str) -> Result<(), DiskError> {
-        twin::replace(disk, &format!("{dir}/HEAD"), &self.encode(log)).await
+        dual_copy::replace(disk, &format!("{dir}/HEAD"), &self.encode(log)).await
     }
 }
 

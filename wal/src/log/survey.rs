@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use pinion_io::crypto::{Keys, Opener};
 use pinion_io::disk::BLOCK_BYTES;
-use pinion_io::disk::twin::{self, TwinError};
+use pinion_io::disk::dual_copy::{self, DualCopyError};
 
 use super::encryption::open_body;
 use super::error::{Damage, OpenError};
@@ -141,10 +141,10 @@ impl Survey {
         let (head, halves) = match head {
             None if segments.is_empty() => (Head::default(), Vec::new()),
             None => return Err(OpenError::Head(damage(0, 1, 0))),
-            Some(bytes) => match twin::decode(&path, bytes) {
+            Some(bytes) => match dual_copy::decode(&path, bytes) {
                 Ok((content, halves)) => (Head::decode(log, &path, &content)?, halves),
-                Err(TwinError::Disk(error)) => return Err(error.into()),
-                Err(TwinError::Damaged { expected, found, .. }) => {
+                Err(DualCopyError::Disk(error)) => return Err(error.into()),
+                Err(DualCopyError::Damaged { expected, found, .. }) => {
                     return Err(OpenError::Head(damage(0, expected, found)));
                 }
             },

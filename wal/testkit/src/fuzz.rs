@@ -1,4 +1,4 @@
-//! Fuzzing: bytes are changed behind right checksums, and no decoder may fall over them. Behind the cargo feature `harness`.
+//! Fuzzing: bytes are changed behind right checksums, and no decoder may fall over them.
 //!
 //! `PINION_SEED` says where to begin, `PINION_FUZZ_SECONDS` (default 1) how long to go on.
 

@@ -48,7 +48,7 @@ impl Sources {
             if path.is_dir() {
                 self.read_modules(&path, &format!("{prefix}{name}::"));
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let module = format!("{prefix}{name}").trim_end_matches("::mod").to_owned();
+                let module = format!("{prefix}{name}");
                 self.modules.insert(module, code_of(&read_text(&path)));
             }
         }

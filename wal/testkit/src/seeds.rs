@@ -1,4 +1,4 @@
-//! Seeds and sizes of the randomized tests of all crates. Requires the cargo feature `harness`.
+//! Seeds and sizes of the randomized tests of all crates.
 //!
 //! With no variable set, every test runs its own fixed seeds, so every run is the same. The
 //! variables are for replaying a failure or for a longer search.

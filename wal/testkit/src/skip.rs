@@ -1,4 +1,4 @@
-//! Reports checks that a test cannot run on this machine. Requires the cargo feature `harness`.
+//! Reports checks that a test cannot run on this machine.
 
 use std::io::Write as _;
 

@@ -16,7 +16,7 @@ const CONNECTIONS: u64 = 50;
 /// The CPU of clients.
 const CLIENT_CPU: usize = 1;
 /// For so long a server may be silent, or refuse a write.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// What was refused is sent again after so long.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
@@ -32,7 +32,7 @@ pub fn fill(port: u16, keys: u64, pipeline: u64) -> Result<(), String> {
             for number in std::mem::take(&mut left) {
                 match line(connection)?.as_str() {
                     "+OK" => {}
-                    reply if reply.starts_with('-') && begun.elapsed() < PATIENCE => left.push(number),
+                    reply if reply.starts_with('-') && begun.elapsed() < TIMEOUT => left.push(number),
                     reply => return Err(io::Error::other(format!("SET {}: {reply:?}", key(number)))),
                 }
             }
@@ -71,7 +71,7 @@ fn in_batches(
         affinity::set_thread_affinity([CLIENT_CPU]).map_err(|e| io::Error::other(e.to_string()))?;
         let socket = TcpStream::connect(("127.0.0.1", port))?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let mut connection = BufReader::new(socket);
         let mut firsts = (place * pipeline..keys).step_by((CONNECTIONS * pipeline) as usize);
         firsts.try_for_each(|first| each(&mut connection, first..keys.min(first + pipeline)))

@@ -88,7 +88,7 @@ impl Job {
     pub fn of_resources(link: &Link) -> Self {
         let bounds = pinion_gateway::CATALOGS.map(|(key, prefix)| (key, [prefix], [prefix + 1]));
         let reads = bounds.iter().map(|(key, from, to)| {
-            record::Step::Read(record::Range {
+            record::RecordStep::Read(record::Range {
                 key: Key::new(key),
                 from,
                 to: Some(to),

@@ -11,8 +11,8 @@ use pinion_shard::Freshness;
 use pinion_state::{BatchBuf, CoreId, Read, Reply, ReplyError, ReplyTo};
 use pinion_wal::GroupId;
 
-use super::depart::OpenBatch;
 use super::message::{Item, Items, ReadAfter};
+use super::outbound::OpenBatch;
 use super::{Collector, Context};
 use crate::routing::owner::Owner;
 
@@ -108,16 +108,16 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     /// Carries out the reads that this core has asked of itself so far.
     pub fn execute_reads(&mut self) {
         let own = usize::from(self.state.core.0);
-        let Some(flight) = self.state.departures[own].read_flight else { return };
+        let Some(flight) = self.state.outbound_buffers[own].read_flight else { return };
         if self.state.executor.read_ticks.is_none() {
             // More reads may join it, though every reply so far was dropped.
             self.collector.flights().hold(flight);
         }
         let begun = self.clock.counter();
-        let mut reads = std::mem::take(&mut self.state.departures[own].reads);
+        let mut reads = std::mem::take(&mut self.state.outbound_buffers[own].reads);
         self.execute(self.state.core, &mut Items::of(&reads), begun);
         reads.clear();
-        self.state.departures[own].reads = reads;
+        self.state.outbound_buffers[own].reads = reads;
         *self.state.executor.read_ticks.get_or_insert(0) += self.clock.counter() - begun;
     }
 
@@ -126,30 +126,31 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let begun = parsed - self.state.executor.read_ticks.unwrap_or(0);
         self.execute_reads();
         self.state.executor.read_ticks = None;
-        let Some(flight) = self.state.departures[usize::from(self.state.core.0)].read_flight.take() else {
+        let Some(flight) = self.state.outbound_buffers[usize::from(self.state.core.0)].read_flight.take()
+        else {
             return;
         };
         let ended = self.clock.counter();
-        let trail = &mut self.collector.flights().get_mut(flight).trail;
+        let timing = &mut self.collector.flights().get_mut(flight).timing;
         let marks =
             [(Stage::Parse, begun), (Stage::Route, begun), (Stage::Admit, ended), (Stage::Apply, ended)];
-        marks.into_iter().for_each(|(stage, ticks)| trail.mark(stage, ticks));
+        marks.into_iter().for_each(|(stage, ticks)| timing.mark(stage, ticks));
         self.collector.mark_answered(ended, ended);
         self.collector.flights().release(flight);
     }
 
     /// Carries out what this core asked of itself in this turn.
     pub fn execute_own(&mut self, parsed: u64) {
-        self.execute_departure(parsed, false);
+        self.execute_outbound_buffer(parsed, false);
     }
 
     /// Carries out attempts at blocking requests.
     pub(super) fn execute_attempts(&mut self) {
-        self.execute_departure(self.clock.counter(), true);
+        self.execute_outbound_buffer(self.clock.counter(), true);
     }
 
-    fn execute_departure(&mut self, parsed: u64, is_attempt: bool) {
-        if self.state.departures[usize::from(self.state.core.0)].is_empty() {
+    fn execute_outbound_buffer(&mut self, parsed: u64, is_attempt: bool) {
+        if self.state.outbound_buffers[usize::from(self.state.core.0)].is_empty() {
             return;
         }
         if planted::is("core-kept-busy") && self.state.core.0 + 1 == self.state.cores {
@@ -157,22 +158,23 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             while self.clock.ticks.now() < end {}
         }
         self.end_reads(parsed);
-        let mut batches = std::mem::take(&mut self.state.departures[usize::from(self.state.core.0)].batches);
+        let mut batches =
+            std::mem::take(&mut self.state.outbound_buffers[usize::from(self.state.core.0)].batches);
         for batch in &mut batches {
-            self.collector.flights().get_mut(batch.flight).trail.mark(Stage::Route, parsed);
+            self.collector.flights().get_mut(batch.flight).timing.mark(Stage::Route, parsed);
             self.submit_own(batch, is_attempt);
         }
         let ended = self.clock.counter();
         for batch in batches.drain(..) {
-            self.collector.flights().get_mut(batch.flight).trail.mark(Stage::Admit, ended);
+            self.collector.flights().get_mut(batch.flight).timing.mark(Stage::Admit, ended);
             self.state.executor.foreign.push((self.state.core, batch.flight, true));
             self.state.spare.give(batch.after);
         }
-        let departure = &mut self.state.departures[usize::from(self.state.core.0)];
-        departure.batches = batches;
-        if !departure.parking.is_empty() {
-            departure.parked_flights.clear();
-            let parking = std::mem::take(&mut departure.parking);
+        let outbound_buffer = &mut self.state.outbound_buffers[usize::from(self.state.core.0)];
+        outbound_buffer.batches = batches;
+        if !outbound_buffer.parking.is_empty() {
+            outbound_buffer.parked_flights.clear();
+            let parking = std::mem::take(&mut outbound_buffer.parking);
             self.execute(self.state.core, &mut Items::of(&parking), 0);
         }
         self.collector.mark_answered(ended, ended);
@@ -220,7 +222,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 Item::Parking { group, flight, parking } => {
                     self.take_parking((from, flight), group, &parking)
                 }
-                Item::Trail { .. } | Item::Reply { .. } => unreachable!("a request holds no reply"),
+                Item::Timing { .. } | Item::Reply { .. } => unreachable!("a request holds no reply"),
             }
             let may_stop = window.len == 0 && from != self.state.core && self.is_full_for_siblings();
             if may_stop && items.may_be_parted() {

@@ -1,13 +1,13 @@
 //! Requests in flight. A flight is one write batch, or the reads that one turn sends to one core.
 //!
 //! A reply names its flight and its index there. The flight stores the recipient of each reply, and
-//! the stage timestamps ([`Trail`]) that its requests share. Its slot is reused after every reply
+//! the stage timestamps ([`StageTiming`]) that its requests share. Its slot is reused after every reply
 //! was sent or dropped.
 
 use std::fmt::Debug;
 
 use pinion_io::Mono;
-use pinion_metrics::stages::{Stage, Trail};
+use pinion_metrics::stages::{Stage, StageTiming};
 use pinion_state::Reply;
 use pinion_wal::GroupId;
 
@@ -27,7 +27,7 @@ pub trait Recipient: Copy + PartialEq + Debug {
 /// Requests that travel together, and their recipients.
 pub struct Flight<W> {
     /// When its requests passed the stages.
-    pub trail: Trail,
+    pub timing: StageTiming,
     /// The group that its writes go to; `None` for reads.
     pub writes: Option<GroupId>,
     /// Where its newest reply was counted among those that leave in this turn; of an earlier turn, or of an earlier flight,
@@ -45,7 +45,7 @@ pub struct Flight<W> {
 impl<W> Default for Flight<W> {
     fn default() -> Self {
         Self {
-            trail: Trail::default(),
+            timing: StageTiming::default(),
             writes: None,
             run: 0,
             waiters: Vec::new(),
@@ -132,8 +132,8 @@ impl<W: Recipient> Flights<W> {
             flight.held += 1;
             self.held += 1;
         }
-        let parsed = std::mem::take(&mut flight.trail).marks()[Stage::Parse as usize];
-        flight.trail.mark(Stage::Parse, parsed);
+        let parsed = std::mem::take(&mut flight.timing).marks()[Stage::Parse as usize];
+        flight.timing.mark(Stage::Parse, parsed);
         (flight.asked, flight.due) = (None, None);
     }
 
@@ -161,7 +161,7 @@ impl<W: Recipient> Flights<W> {
         });
         let flight = &mut self.slots[slot as usize];
         assert!(flight.held == 0 && flight.waiters.is_empty(), "flight {slot} is in use");
-        flight.trail = Trail::default();
+        flight.timing = StageTiming::default();
         flight.writes = writes;
         (flight.asked, flight.due) = (None, None);
         slot
@@ -208,10 +208,10 @@ impl<W: Recipient> Flights<W> {
     }
 
     /// Takes over the marks that the node in `place` has set, if it was asked.
-    pub fn merge_from(&mut self, place: usize, flight: u32, trail: &Trail) {
+    pub fn merge_from(&mut self, place: usize, flight: u32, timing: &StageTiming) {
         if let Some(flight) = self.slots.get_mut(flight as usize).filter(|flight| flight.asked == Some(place))
         {
-            flight.trail.merge(trail);
+            flight.timing.merge(timing);
         }
     }
 

@@ -8,7 +8,7 @@
 //! they may have executed. [`Retries`] then sends them again. The link to an unresponsive node closes early if it loses a leadership.
 
 use pinion_io::Mono;
-use pinion_runtime::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
 use pinion_runtime::{Event, Inbox, Outbox};
 use pinion_shard::consensus::peer::Frame;
 use pinion_state::{Batch, CoreId, FIRST_DATA_GROUP, NodeId, Origin, Read, Reply, ReplyError, ReplyTo};
@@ -19,7 +19,7 @@ use super::parking::{Parking, Returned};
 use super::retry::Retries;
 use super::{Collector, Context};
 use crate::routing::owner::Owner;
-use crate::routing::peering::{Peering, Place};
+use crate::routing::peering::{LeaderLocation, Peering};
 use crate::routing::peers::Neighbours;
 use crate::routing::peers::breaker::Breaker;
 use crate::routing::peers::links::{Links, News};
@@ -59,7 +59,7 @@ impl Forwarder {
 
     /// The link over which this turn forwards requests for `group`. `None`: they stay on this node.
     pub fn link_for(&mut self, group: GroupId, peering: &Peering) -> Option<usize> {
-        let Place { led, away } = peering.leader_of(group)?;
+        let LeaderLocation { led, away } = peering.leader_of(group)?;
         let away = away.filter(|&away| !self.breakers[away].is_open(group, led.term, self.now))?;
         if !self.asked[away].contains(&group) {
             self.asked[away].push(group);
@@ -122,19 +122,19 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let links = self.cluster.peering.as_ref().map_or(0, |peering| peering.links.places());
         self.state.forwarder.asked.resize_with(links, Vec::new);
         self.state.forwarder.breakers.resize_with(links, Breaker::default);
-        self.state.departures.resize_with(usize::from(self.state.cores) + links, Default::default);
+        self.state.outbound_buffers.resize_with(usize::from(self.state.cores) + links, Default::default);
         self.state.forwarder.asked.shrink_to_fit();
         self.state.forwarder.breakers.shrink_to_fit();
-        self.state.departures.shrink_to_fit();
+        self.state.outbound_buffers.shrink_to_fit();
     }
 
     /// Sends this turn's requests over the link `place`.
     pub(super) fn forward(&mut self, place: usize) {
         let Some(peering) = &mut self.cluster.peering else { return };
-        let departure = &mut self.state.departures[usize::from(self.state.cores) + place];
-        let flights: Vec<u32> = departure.flights().collect();
+        let outbound_buffer = &mut self.state.outbound_buffers[usize::from(self.state.cores) + place];
+        let flights: Vec<u32> = outbound_buffer.flights().collect();
         let mut items = self.state.spare.take();
-        departure.into_items(&mut items, self.state.node, self.state.core, &mut self.state.spare);
+        outbound_buffer.into_items(&mut items, self.state.node, self.state.core, &mut self.state.spare);
         let groups = std::mem::take(&mut self.state.forwarder.asked[place]);
         let term_of = |group| (group, peering.leader_of(group).map_or(0, |place| place.led.term.0));
         let groups: Vec<(GroupId, u64)> = groups.into_iter().map(term_of).collect();
@@ -164,15 +164,17 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let (now, per_micro) = (self.clock.ticks.now(), self.clock.ticks.per_micro());
         peering.follow_groups(self.owner, self.clock.now.mono);
         let room = self.state.forwarder.reply_bytes_max;
-        let replies =
-            self.collector.responder().take_guest_replies(room, |trail| trail.to_ages(now, per_micro));
-        for (guest, items) in replies {
-            let host = peering.links.guest_names().host_of(guest);
+        let replies = self
+            .collector
+            .responder()
+            .take_remote_requester_replies(room, |timing| timing.to_ages(now, per_micro));
+        for (remote_requester, items) in replies {
+            let host = peering.links.remote_requester_names().host_of(remote_requester);
             if host == self.state.core {
-                send_replies(&mut peering.links, guest, &items);
+                send_replies(&mut peering.links, remote_requester, &items);
             } else {
                 let mut message = outbox.buffer();
-                message::put_replies_to(&mut message, guest, &items);
+                message::put_replies_to(&mut message, remote_requester, &items);
                 outbox.message(host, message);
             }
         }
@@ -185,8 +187,8 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
 
     /// Call it before replies leave. A node then knows the feature level before it sees an effect of it.
     fn announce_level(&mut self) {
-        if let (Some(peering), Some(register)) = (&mut self.cluster.peering, self.owner.register()) {
-            peering.links.announce_level(register.level());
+        if let (Some(peering), Some(cluster_view)) = (&mut self.cluster.peering, self.owner.cluster_view()) {
+            peering.links.announce_level(cluster_view.level());
         }
     }
 
@@ -213,19 +215,21 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         for new in news.drain(..) {
             match new {
                 News::Frame(frame, bytes) => self.take_frame(frame, &bytes, outbox),
-                News::Requests(guest, body) => {
-                    if self.take_requests(guest, &body, outbox).is_err()
+                News::Requests(remote_requester, body) => {
+                    if self.take_requests(remote_requester, &body, outbox).is_err()
                         && let Some(peering) = &mut self.cluster.peering
                     {
                         // The node that asked gives it up with the connection.
-                        peering.links.turn_out(guest);
+                        peering.links.turn_out(remote_requester);
                     }
                 }
                 News::Replies(place, body) => self.take_replies(place, &body),
                 News::Bus(from, body) => self.collector.take_bus_packet(from, &body),
-                News::Left(guest) => self.forget_guest(guest, outbox),
+                News::Left(remote_requester) => self.forget_remote_requester(remote_requester, outbox),
                 News::Up => self.forget_leaders(),
-                News::Level(level) => self.owner.register().iter().for_each(|known| known.note_level(level)),
+                News::Level(level) => {
+                    self.owner.cluster_view().iter().for_each(|known| known.note_level(level))
+                }
                 News::Met(addresses) => {
                     if let Some(peering) = &self.cluster.peering {
                         peering.leaders.meet(&addresses);
@@ -236,8 +240,8 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                         peering.leaders.meet_endpoints(&endpoints);
                     }
                 }
-                News::Change(guest, node, level, change) => {
-                    self.cluster.change_members(self.owner, guest, NodeId(node), level, change)
+                News::Change(remote_requester, node, level, change) => {
+                    self.cluster.change_members(self.owner, remote_requester, NodeId(node), level, change)
                 }
                 News::Lost(place) => {
                     self.forget_leaders();
@@ -267,7 +271,12 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     }
 
     /// Requests of another node for groups that this one leads. They are sorted by the cores that have these.
-    fn take_requests(&mut self, guest: CoreId, body: &[u8], outbox: &mut Outbox) -> Result<(), Nonsense> {
+    fn take_requests(
+        &mut self,
+        remote_requester: CoreId,
+        body: &[u8],
+        outbox: &mut Outbox,
+    ) -> Result<(), Nonsense> {
         let (refused, rest) = self.read_terms(body)?;
         let mut by_core: Vec<(CoreId, Vec<u8>)> = Vec::new();
         let mut items = Items::of(rest);
@@ -298,11 +307,11 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             let out = &mut by_core[at].1;
             match item {
                 Item::Read { flight, index, .. } if refused.contains(&group) && !is_for_chunk => {
-                    let to = ReplyTo { core: guest, slot: flight, index };
+                    let to = ReplyTo { core: remote_requester, slot: flight, index };
                     self.collector.reply(to, Reply::Error(ReplyError::TryAgain));
                 }
                 Item::Parking { flight, parking: Parking::Park(_), .. } if refused.contains(&group) => {
-                    let to = ReplyTo { core: guest, slot: flight, index: 0 };
+                    let to = ReplyTo { core: remote_requester, slot: flight, index: 0 };
                     self.collector.reply(to, Reply::Error(ReplyError::TryAgain));
                 }
                 Item::Batch { bytes, .. } => {
@@ -312,8 +321,11 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     if !sound || !rest.is_empty() || !batch.header.kind.is_answered() {
                         return Err(Nonsense);
                     }
-                    let origin =
-                        Origin { node: self.state.node, core: guest, slot: batch.header.origin.slot };
+                    let origin = Origin {
+                        node: self.state.node,
+                        core: remote_requester,
+                        slot: batch.header.origin.slot,
+                    };
                     if refused.contains(&group) {
                         for command in 0..batch.header.count {
                             let error = Reply::Error(ReplyError::TryAgain);
@@ -329,18 +341,24 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             }
         }
         for (core, items) in by_core.into_iter().filter(|(_, items)| !items.is_empty()) {
-            self.pass_requests(core, guest, &items, outbox);
+            self.pass_requests(core, remote_requester, &items, outbox);
         }
         Ok(())
     }
 
     /// Passes the requests of a guest to a core of this node.
-    pub(super) fn pass_requests(&mut self, core: CoreId, guest: CoreId, items: &[u8], outbox: &mut Outbox) {
+    pub(super) fn pass_requests(
+        &mut self,
+        core: CoreId,
+        remote_requester: CoreId,
+        items: &[u8],
+        outbox: &mut Outbox,
+    ) {
         if core == self.state.core {
-            self.execute_or_postpone(guest, Items::of(items));
+            self.execute_or_postpone(remote_requester, Items::of(items));
         } else {
             let mut message = outbox.buffer();
-            message::put_requests_of(&mut message, guest, items);
+            message::put_requests_of(&mut message, remote_requester, items);
             outbox.message(core, message);
         }
     }
@@ -372,8 +390,8 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let (now, per_micro) = (self.clock.counter(), self.clock.ticks.per_micro());
         let sound = loop {
             match items.next_checked() {
-                Ok(Some(Item::Trail { flight, trail })) => {
-                    self.collector.flights().merge_from(place, flight, &trail.to_marks(now, per_micro));
+                Ok(Some(Item::Timing { flight, timing })) => {
+                    self.collector.flights().merge_from(place, flight, &timing.to_marks(now, per_micro));
                 }
                 Ok(Some(Item::Reply { flight, index, reply })) => {
                     if !self.collector.deliver_from(place, flight, index, reply, items.rest().len()) {
@@ -407,20 +425,20 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     }
 
     /// Sends replies to a guest of this core.
-    pub fn reply_to_remote(&mut self, guest: CoreId, items: &[u8]) {
+    pub fn reply_to_remote(&mut self, remote_requester: CoreId, items: &[u8]) {
         self.announce_level();
         if let Some(peering) = &mut self.cluster.peering {
-            send_replies(&mut peering.links, guest, items);
+            send_replies(&mut peering.links, remote_requester, items);
         }
     }
 }
 
 /// Sends replies to a guest. If its link is full, errors take the place of their values.
-fn send_replies(links: &mut Links, guest: CoreId, items: &[u8]) {
+fn send_replies(links: &mut Links, remote_requester: CoreId, items: &[u8]) {
     /// Replies up to this length are kept. They include the outcome of most writes.
     const SHORT_BYTES: usize = 256;
-    if links.has_room_for_values(guest) {
-        return links.replies(guest, items);
+    if links.has_room_for_values(remote_requester) {
+        return links.replies(remote_requester, items);
     }
     let mut short = Vec::new();
     for item in Items::of(items) {
@@ -432,11 +450,11 @@ fn send_replies(links: &mut Links, guest: CoreId, items: &[u8]) {
                     if is_long && !Returned::is(reply) { Reply::Error(ReplyError::Unknown) } else { reply };
                 message::put_reply(&mut short, flight, index, reply);
             }
-            Item::Trail { flight, trail } => message::put_trail(&mut short, flight, &trail),
+            Item::Timing { flight, timing } => message::put_timing(&mut short, flight, &timing),
             Item::Read { .. } | Item::Batch { .. } | Item::Parking { .. } => {
                 unreachable!("replies hold no request")
             }
         }
     }
-    links.replies(guest, &short);
+    links.replies(remote_requester, &short);
 }

@@ -30,7 +30,7 @@ mod subject;
 
 use pinion_io::Mono;
 use pinion_lsm::Timestamp;
-use pinion_metrics::stages::{MARK_COUNT, Trail};
+use pinion_metrics::stages::{MARK_COUNT, StageTiming};
 use pinion_shard::Freshness;
 use pinion_state::catalog::FIRST_EPOCH;
 use pinion_state::operation::Operation;
@@ -55,7 +55,7 @@ const BUS: u8 = 20;
 
 const READ: u8 = 1;
 const BATCH: u8 = 2;
-const TRAIL: u8 = 3;
+const TIMING: u8 = 3;
 const REPLY: u8 = 4;
 const PARKING: u8 = 5;
 const READ_IN_EPOCH: u8 = 6;
@@ -147,8 +147,8 @@ impl<'a> Message<'a> {
             SHOWN => Self::Shown(items.rest),
             BUS => Self::Bus(items.rest),
             FRAME => Self::Frame(items.rest),
-            REQUESTS_OF => Self::RequestsOf(items.guest()?, items),
-            REPLIES_TO => Self::RepliesTo(items.guest()?, items.rest),
+            REQUESTS_OF => Self::RequestsOf(items.remote_requester()?, items),
+            REPLIES_TO => Self::RepliesTo(items.remote_requester()?, items.rest),
             _ => return None,
         })
     }
@@ -178,11 +178,11 @@ pub enum Item<'a> {
         bytes: &'a [u8],
     },
     /// How far a flight of the receiver came.
-    Trail {
+    Timing {
         /// The flight.
         flight: u32,
         /// Its marks so far.
-        trail: Trail,
+        timing: StageTiming,
     },
     /// A reply, or a part of one.
     Reply {
@@ -280,7 +280,7 @@ impl<'a> Items<'a> {
         self.take(8)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
     }
 
-    fn guest(&mut self) -> Option<CoreId> {
+    fn remote_requester(&mut self) -> Option<CoreId> {
         self.take(2)?.first_chunk().map(|bytes| CoreId(u16::from_le_bytes(*bytes)))
     }
 
@@ -297,7 +297,7 @@ impl<'a> Items<'a> {
             }
             READ_ON_REPLICA if self.freshness.is_none() => self.read_on_replica(),
             BATCH => Some(Item::Batch { group: GroupId(self.u32()?), bytes: self.bytes()? }),
-            TRAIL => self.trail(),
+            TIMING => self.timing(),
             REPLY => self.reply(),
             PARKING => self.parking(),
             _ => None,
@@ -347,10 +347,10 @@ impl<'a> Items<'a> {
         })
     }
 
-    fn trail(&mut self) -> Option<Item<'a>> {
+    fn timing(&mut self) -> Option<Item<'a>> {
         let flight = self.u32()?;
         let marks = self.take(8 * MARK_COUNT)?.as_chunks().0.first_chunk()?;
-        Some(Item::Trail { flight, trail: Trail::from_marks(marks.map(u64::from_le_bytes)) })
+        Some(Item::Timing { flight, timing: StageTiming::from_marks(marks.map(u64::from_le_bytes)) })
     }
 
     fn reply(&mut self) -> Option<Item<'a>> {
@@ -486,10 +486,10 @@ pub fn put_parking(out: &mut Vec<u8>, group: GroupId, flight: u32, parking: &Par
 }
 
 /// Appends the trail of a flight.
-pub fn put_trail(out: &mut Vec<u8>, flight: u32, trail: &Trail) {
-    out.push(TRAIL);
+pub fn put_timing(out: &mut Vec<u8>, flight: u32, timing: &StageTiming) {
+    out.push(TIMING);
     put(out, flight);
-    out.extend_from_slice(trail.marks().map(u64::to_le_bytes).as_flattened());
+    out.extend_from_slice(timing.marks().map(u64::to_le_bytes).as_flattened());
 }
 
 /// Appends a reply, or a part of one.
@@ -566,18 +566,18 @@ pub fn put_frame(out: &mut Vec<u8>, frame: &[u8]) {
 }
 
 /// Writes requests of a guest into an empty buffer.
-pub fn put_requests_of(out: &mut Vec<u8>, guest: CoreId, items: &[u8]) {
-    put_for_guest(out, REQUESTS_OF, guest, items);
+pub fn put_requests_of(out: &mut Vec<u8>, remote_requester: CoreId, items: &[u8]) {
+    put_for_remote_requester(out, REQUESTS_OF, remote_requester, items);
 }
 
 /// Writes replies to a guest into an empty buffer.
-pub fn put_replies_to(out: &mut Vec<u8>, guest: CoreId, items: &[u8]) {
-    put_for_guest(out, REPLIES_TO, guest, items);
+pub fn put_replies_to(out: &mut Vec<u8>, remote_requester: CoreId, items: &[u8]) {
+    put_for_remote_requester(out, REPLIES_TO, remote_requester, items);
 }
 
-fn put_for_guest(out: &mut Vec<u8>, kind: u8, guest: CoreId, items: &[u8]) {
+fn put_for_remote_requester(out: &mut Vec<u8>, kind: u8, remote_requester: CoreId, items: &[u8]) {
     out.push(kind);
-    out.extend_from_slice(&guest.0.to_le_bytes());
+    out.extend_from_slice(&remote_requester.0.to_le_bytes());
     out.extend_from_slice(items);
 }
 
@@ -633,14 +633,14 @@ mod tests {
         replies.extend((0..).map_while(ReplyError::from_code).map(Reply::Error));
         let mut bytes = Vec::new();
         begin_replies(&mut bytes);
-        let mut trail = Trail::default();
-        trail.mark(pinion_metrics::stages::Stage::Route, 77);
-        put_trail(&mut bytes, 5, &trail);
+        let mut timing = StageTiming::default();
+        timing.mark(pinion_metrics::stages::Stage::Route, 77);
+        put_timing(&mut bytes, 5, &timing);
         for &reply in &replies {
             put_reply(&mut bytes, 5, 6, reply);
         }
         let Message::Replies(mut items) = Message::open(&bytes) else { panic!("not replies") };
-        assert_eq!(items.next(), Some(Item::Trail { flight: 5, trail }));
+        assert_eq!(items.next(), Some(Item::Timing { flight: 5, timing }));
         for reply in replies {
             assert_eq!(items.next(), Some(Item::Reply { flight: 5, index: 6, reply }));
         }

@@ -23,8 +23,8 @@ use pinion_state::{
 use pinion_wal::{GroupId, Term};
 use queues::{Queues, Requester, State};
 
-use super::depart::After;
 use super::flight::{Flights, Recipient};
+use super::outbound::After;
 use super::{Collector, Context, Exchange, message};
 use crate::routing::Cluster;
 use crate::routing::owner::Owner;
@@ -239,15 +239,20 @@ impl Exchange {
         let (destination, group) = (self.destination(cluster, route), route.group);
         let flight = flights.start(park.operation.writes().then_some(group));
         flights.join(flight, recipient);
-        let departure = &mut self.departures[destination];
-        departure.parked_flights.push(flight);
-        message::put_parking(&mut departure.parking, group, flight, &Parking::Park(*park));
+        let outbound_buffer = &mut self.outbound_buffers[destination];
+        outbound_buffer.parked_flights.push(flight);
+        message::put_parking(&mut outbound_buffer.parking, group, flight, &Parking::Park(*park));
         Sent { destination, group, flight }
     }
 
     /// Asks for an early reply to a blocking request. Call it only while that reply is outstanding.
     pub fn recall(&mut self, Sent { destination, group, flight }: Sent) {
-        message::put_parking(&mut self.departures[destination].parking, group, flight, &Parking::Recall);
+        message::put_parking(
+            &mut self.outbound_buffers[destination].parking,
+            group,
+            flight,
+            &Parking::Recall,
+        );
     }
 
     /// Whether the groups of this core hold blocking requests.
@@ -379,8 +384,9 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         {
             self.send_back(requester, false);
         }
-        let Exchange { parked, departures, spare, node, core, .. } = self.state;
-        let (departure, flights) = (&mut departures[usize::from(core.0)], self.collector.flights());
+        let Exchange { parked, outbound_buffers, spare, node, core, .. } = self.state;
+        let (outbound_buffer, flights) =
+            (&mut outbound_buffers[usize::from(core.0)], self.collector.flights());
         for group in std::mem::take(&mut parked.stirred) {
             let Some((_, queues)) = parked.groups.get_mut(&group) else { continue };
             let mut round = queues.begin_round();
@@ -400,16 +406,22 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                     let mut batch =
                         builder.finish(Kind::Operations, Origin { node: *node, core: *core, slot });
                     batch.identify(&identity);
-                    departure.push_finished(group, slot, batch);
+                    outbound_buffer.push_finished(group, slot, batch);
                 } else if operation.writes() {
-                    departure.push_operation(((group, 0), keyspace), operation, recipient, flights, spare);
+                    outbound_buffer.push_operation(
+                        ((group, 0), keyspace),
+                        operation,
+                        recipient,
+                        flights,
+                        spare,
+                    );
                 } else {
                     let (read, mut buffer) = (Read::Operation { operation }, Vec::new());
                     let read = match request.database {
                         0 => read,
                         database => read.in_database(database, &mut buffer),
                     };
-                    departure.push_read((group, 0), &read, After::Earlier, recipient, flights);
+                    outbound_buffer.push_read((group, 0), &read, After::Earlier, recipient, flights);
                 }
             }
         }
@@ -417,11 +429,15 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     }
 
     /// Drops the requests of a guest that has disconnected, on every core.
-    pub(super) fn forget_guest(&mut self, guest: CoreId, outbox: &mut pinion_runtime::Outbox) {
+    pub(super) fn forget_remote_requester(
+        &mut self,
+        remote_requester: CoreId,
+        outbox: &mut pinion_runtime::Outbox,
+    ) {
         let mut item = Vec::new();
         message::put_parking(&mut item, GroupId(0), 0, &Parking::Leave);
         for core in (0..self.state.cores).map(CoreId) {
-            self.pass_requests(core, guest, &item, outbox);
+            self.pass_requests(core, remote_requester, &item, outbox);
         }
     }
 }

@@ -3,18 +3,18 @@
 //! Replies are buffered during the turn. Each requester receives one message per turn, which also
 //! carries the stage timestamps of its flights.
 
-mod guests;
-mod trails;
+mod remote_requesters;
+mod timings;
 
-use guests::Guests;
-use pinion_metrics::stages::Trail;
+use pinion_metrics::stages::StageTiming;
 use pinion_runtime::Outbox;
-use pinion_runtime::budget::ledger::Transit;
+use pinion_runtime::budget::memory_budget::Transit;
 use pinion_state::{CoreId, Milestone, Reply, ReplyError, ReplyTo};
+use remote_requesters::RemoteRequesters;
 
 use super::message;
 use super::parking::Returned;
-use crate::routing::peers::is_guest;
+use crate::routing::peers::is_remote_requester;
 
 /// A message up to this size always has room, so that large replies do not fail short reads.
 const SHORT_MESSAGE_BYTES: usize = 16 << 10;
@@ -27,7 +27,7 @@ const MESSAGE_BYTES_FIRST: usize = 512;
 struct Outgoing {
     message: Vec<u8>,
     /// The trails of its flights that passed here, by flight.
-    trails: Vec<Trail>,
+    timings: Vec<StageTiming>,
     /// Flights that were answered in this turn.
     answered: Vec<u32>,
     /// How many of them are marked.
@@ -42,7 +42,7 @@ pub struct Responder {
     /// The sibling cores that have answered flights without a timestamp.
     unmarked: Vec<CoreId>,
     /// Replies to other nodes.
-    guests: Guests,
+    remote_requesters: RemoteRequesters,
     /// The bytes of both in this turn.
     outgoing_bytes: usize,
     /// Flights of this core that received a reply and have no timestamp for it yet.
@@ -59,7 +59,7 @@ impl Responder {
             core,
             outgoing: (0..cores).map(|_| Outgoing::default()).collect(),
             unmarked: Vec::new(),
-            guests: Guests::default(),
+            remote_requesters: RemoteRequesters::default(),
             outgoing_bytes: 0,
             answered: Vec::new(),
             reached: Vec::new(),
@@ -88,8 +88,8 @@ impl Responder {
     /// Buffers a reply to another core or node. A value for another core must fit into `transit`, if that is given.
     #[inline]
     pub fn reply(&mut self, to: ReplyTo, reply: Reply<'_>, transit: Option<&Transit>) {
-        if is_guest(to.core) {
-            self.outgoing_bytes += self.guests.reply(to, reply);
+        if is_remote_requester(to.core) {
+            self.outgoing_bytes += self.remote_requesters.reply(to, reply);
             return;
         }
         let outgoing = &mut self.outgoing[to.core.0 as usize];
@@ -134,8 +134,8 @@ impl Responder {
             outgoing.answered.sort_unstable();
             outgoing.answered.dedup();
             for flight in outgoing.answered.drain(..) {
-                if let Some(trail) = outgoing.trails.get(flight as usize) {
-                    message::put_trail(&mut message, flight, trail);
+                if let Some(timing) = outgoing.timings.get(flight as usize) {
+                    message::put_timing(&mut message, flight, timing);
                 }
             }
             sent_bytes += message.len();

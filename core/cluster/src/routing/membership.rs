@@ -3,7 +3,7 @@
 //! The requester repeats its request until the member list shows the change. A node is not removed
 //! if a group could lose its quorum without it, or if it may have the only copies of S3 objects.
 
-use pinion_protocol::card::Change;
+use pinion_protocol::handshake::Change;
 use pinion_shard::{Led, Unchanged};
 use pinion_state::members::Level;
 use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, CoreId, NodeId};
@@ -14,11 +14,11 @@ use super::owner::Owner;
 use super::peering::Peering;
 
 impl Cluster {
-    /// Starts a membership change that `guest` requested, or sends it the reason for a refusal.
+    /// Starts a membership change that `remote_requester` requested, or sends it the reason for a refusal.
     pub fn change_members(
         &mut self,
         owner: &mut impl Owner,
-        guest: CoreId,
+        remote_requester: CoreId,
         node: NodeId,
         level: Level,
         change: Change,
@@ -62,7 +62,7 @@ impl Cluster {
             },
             Change::Remove(gone) | Change::RemoveLost(gone) => owner.dismiss(NodeId(gone)).or_else(refusal),
         };
-        peering.links.answer_change(guest, changed.err().as_deref());
+        peering.links.answer_change(remote_requester, changed.err().as_deref());
     }
 }
 

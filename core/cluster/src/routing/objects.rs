@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use pinion_gateway::blobs::{Health, Member, Placement, View};
-use pinion_shard::register::Register;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_state::Layout;
 use pinion_state::catalog::settings::Setting;
 use pinion_state::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
@@ -27,7 +27,7 @@ pub struct Objects(Arc<OnceLock<Store>>);
 
 #[derive(Debug)]
 struct Store {
-    register: Arc<Register>,
+    cluster_view: Arc<ClusterView>,
     cluster: u128,
     replication_factor: Option<u8>,
     health: Mutex<Health>,
@@ -39,12 +39,12 @@ struct Store {
 impl Objects {
     /// Announces that the node has a store, which must answer the returned requests.
     #[doc(hidden)]
-    pub fn enable(&self, register: Arc<Register>, layout: &Layout) -> mpsc::Receiver<Fetch> {
+    pub fn enable(&self, cluster_view: Arc<ClusterView>, layout: &Layout) -> mpsc::Receiver<Fetch> {
         let (fetches, receiver) = mpsc::channel(FETCHES_MAX);
         let (cluster, replication_factor) = (layout.cluster.0, layout.replication_factor);
         self.0
             .set(Store {
-                register,
+                cluster_view,
                 cluster,
                 replication_factor,
                 health: Mutex::default(),
@@ -59,7 +59,7 @@ impl Objects {
     #[doc(hidden)]
     pub fn view(&self) -> Option<View> {
         let store = self.0.get()?;
-        let (list, catalog) = (store.register.members(), store.register.catalog()?);
+        let (list, catalog) = (store.cluster_view.members(), store.cluster_view.catalog()?);
         let members = Vec::from_iter(list.replicas.iter().map(|replica| {
             let node = replica.node().0;
             let record = catalog.nodes.get(&node).cloned().unwrap_or_default();
@@ -82,7 +82,7 @@ impl Objects {
     /// The setting `dead-after`, unless the operator has turned repairs off.
     #[doc(hidden)]
     pub fn dead_after_ms(&self) -> Option<u64> {
-        let catalog = self.0.get()?.register.catalog()?;
+        let catalog = self.0.get()?.cluster_view.catalog()?;
         let value = |name| Setting::named(name).expect("it is a setting").value(&catalog.settings);
         value("dead-after").filter(|_| value("scheduler") == Some(1) && value("repair-jobs") != Some(0))
     }
@@ -121,7 +121,7 @@ impl Objects {
     /// The last such id, or `pending`. `None` without an S3 gateway, and below the feature level that it needs.
     #[doc(hidden)]
     pub fn rekeyed(&self) -> Option<String> {
-        let store = self.0.get().filter(|store| store.register.level() >= REKEYING)?;
+        let store = self.0.get().filter(|store| store.cluster_view.level() >= REKEYING)?;
         store.rekeyed.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

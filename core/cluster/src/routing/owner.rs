@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use pinion_io::Mono;
 use pinion_metrics::storage::Storage;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_shard::consensus::peer::{Frame, Outgoing};
-use pinion_shard::register::Register;
 use pinion_shard::scheduler::Outlook;
 use pinion_shard::traffic::HeatMap;
 use pinion_shard::{
-    After, Counting, Freshness, Groups, Led, NotReset, RangeLoad, ReplicaStatus, Standing, Unchanged,
+    After, Counting, Freshness, Groups, Led, NotReset, RangeLoad, ReplicaHealth, ReplicaStatus, Unchanged,
 };
 use pinion_state::catalog::{self, Catalog};
 use pinion_state::members::{Level, Members};
@@ -132,7 +132,7 @@ pub trait Owner {
     }
 
     /// What the cores of this node know about the cluster, if there is one.
-    fn register(&self) -> Option<&Arc<Register>> {
+    fn cluster_view(&self) -> Option<&Arc<ClusterView>> {
         None
     }
 
@@ -453,8 +453,8 @@ impl Owner for Groups {
         Some(self.cluster_members())
     }
 
-    fn register(&self) -> Option<&Arc<Register>> {
-        Some(Self::register(self))
+    fn cluster_view(&self) -> Option<&Arc<ClusterView>> {
+        Some(Self::cluster_view(self))
     }
 
     fn discard_history(&mut self) {
@@ -510,11 +510,11 @@ impl Owner for Groups {
     }
 
     fn pin_leader(&mut self, group: GroupId, node: Option<NodeId>) -> Option<Result<(), Refusal>> {
-        self.standing(group).is_some().then(|| Self::pin_leader(self, group, node))
+        self.replica_health(group).is_some().then(|| Self::pin_leader(self, group, node))
     }
 
     fn place(&mut self, group: GroupId, seen: LogIndex, order: Order) -> Option<Result<(), Refusal>> {
-        self.standing(group).is_some().then(|| Self::place(self, group, seen, order))
+        self.replica_health(group).is_some().then(|| Self::place(self, group, seen, order))
     }
 
     fn statuses(&self, groups: Range<GroupId>) -> Vec<ReplicaStatus> {
@@ -540,7 +540,7 @@ impl Owner for Groups {
     }
 
     fn reset_expiry_time(&mut self) -> Option<Result<(), NotReset>> {
-        self.standing(CATALOG_GROUP).is_some().then(|| Self::reset_expiry_time(self))
+        self.replica_health(CATALOG_GROUP).is_some().then(|| Self::reset_expiry_time(self))
     }
 
     fn locks(&self) -> Vec<LockStatus> {
@@ -651,8 +651,8 @@ impl Owner for Groups {
 
     fn report(&self) -> OwnerReport {
         let held = Owner::held(self);
-        let count = |stands: fn(&Standing) -> bool| {
-            self.ids().filter(|&id| self.standing(id).is_some_and(stands)).count() as u64
+        let count = |stands: fn(&ReplicaHealth) -> bool| {
+            self.ids().filter(|&id| self.replica_health(id).is_some_and(stands)).count() as u64
         };
         OwnerReport {
             memtable_bytes: held.memtable_bytes as u64,
@@ -660,9 +660,9 @@ impl Owner for Groups {
             proposal_bytes: held.proposal_bytes as u64,
             log_bytes: self.log().retained_bytes(),
             groups: self.ids().count() as u64,
-            groups_damaged: count(|standing| matches!(standing, Standing::Damaged(_)))
+            groups_damaged: count(|replica_health| matches!(replica_health, ReplicaHealth::Damaged(_)))
                 + self.groups_without_rows() as u64,
-            groups_halted: count(|standing| matches!(standing, Standing::Halted(_))),
+            groups_halted: count(|replica_health| matches!(replica_health, ReplicaHealth::Halted(_))),
             groups_changing: self.groups_changing() as u64,
             groups_compacting: self.groups_compacting() as u64,
             groups_asleep: self.groups_asleep() as u64,

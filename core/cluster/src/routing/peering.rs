@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use pinion_io::Mono;
-use pinion_protocol::card::{Card, PROTOCOL_OF_COPIES};
+use pinion_protocol::handshake::{Handshake, PROTOCOL_OF_COPIES};
 use pinion_state::{CoreId, NodeId};
 use pinion_wal::{GroupId, Term};
 
@@ -18,7 +18,7 @@ use super::peers::links::Links;
 use super::route::Routes;
 
 /// The leader of a data group.
-pub struct Place {
+pub struct LeaderLocation {
     pub led: Arc<PackedLed>,
     /// The index of the leader's link, if the leader is another node and is reachable.
     pub away: Option<usize>,
@@ -28,7 +28,7 @@ pub struct Place {
 pub struct Peering {
     pub links: Links,
     /// The leader of each group in `routes`, as of this turn.
-    led: Vec<Place>,
+    led: Vec<LeaderLocation>,
     routes: Routes,
     /// The leaders as all cores of this node report them.
     pub leaders: Arc<Leaders>,
@@ -40,7 +40,7 @@ pub struct Peering {
 
 impl Peering {
     pub fn new(neighbours: &Neighbours, core: CoreId, routes: Routes) -> Self {
-        let own = Card { core: core.0, ..neighbours.card.clone() };
+        let own = Handshake { core: core.0, ..neighbours.handshake.clone() };
         Self {
             links: Links::new(own, &neighbours.addresses, neighbours.unsent_bytes_max)
                 .holding_back_from(neighbours.ahead_bytes_max),
@@ -81,23 +81,23 @@ impl Peering {
         }
         led.clear();
         let place_of = links.place_finder();
-        led.extend(all.into_iter().map(|led| Place { away: led.by.and_then(&place_of), led }));
+        led.extend(all.into_iter().map(|led| LeaderLocation { away: led.by.and_then(&place_of), led }));
         true
     }
 
     /// The leaders of the groups that own slots, by place. Empty before the first turn.
-    pub fn led(&self) -> &[Place] {
+    pub fn led(&self) -> &[LeaderLocation] {
         self.led.get(..self.routes.groups().len()).unwrap_or_default()
     }
 
     /// The leader of a data group.
     #[inline]
-    pub fn leader_of(&self, group: GroupId) -> Option<&Place> {
+    pub fn leader_of(&self, group: GroupId) -> Option<&LeaderLocation> {
         self.led.get(self.routes.find(group)?)
     }
 
     /// All data groups with their leaders.
-    pub fn groups(&self) -> impl Iterator<Item = (GroupId, &Place)> {
+    pub fn groups(&self) -> impl Iterator<Item = (GroupId, &LeaderLocation)> {
         self.routes.all().iter().map(|route| route.group).zip(&self.led)
     }
 
@@ -145,12 +145,12 @@ impl Peering {
     /// Whether the leader of the data group in `place` knows what WAIT asks.
     pub fn tells_copies(&self, place: usize) -> bool {
         let Some(away) = self.led.get(place).and_then(|place| place.away) else { return true };
-        self.links.card_at(away).is_some_and(|card| card.protocol >= PROTOCOL_OF_COPIES)
+        self.links.handshake_at(away).is_some_and(|handshake| handshake.protocol >= PROTOCOL_OF_COPIES)
     }
 
     /// What the other members said of themselves, as far as they were ever reached.
-    pub fn cards(&self) -> impl Iterator<Item = &Card> {
-        self.links.cards().flatten()
+    pub fn handshakes(&self) -> impl Iterator<Item = &Handshake> {
+        self.links.handshakes().flatten()
     }
 
     /// Whether a group is led in `term` by `node`.

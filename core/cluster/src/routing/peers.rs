@@ -8,7 +8,7 @@
 //! | file | what |
 //! |---|---|
 //! | `packet` | the bytes on a connection |
-//! | `card` | who a node says it is, and whether it belongs here |
+//! | `handshake` | who a node says it is, and whether it belongs here |
 //! | `links` | connections: made, greeted, watched, made again |
 //! | `breaker` | when nothing is forwarded to a leader whose connections keep ending |
 //! | `leaders` | which node leads which group, as the cores of this one tell one another |
@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use leaders::Leaders;
 use pinion_config::Announce;
-use pinion_protocol::card::Card;
+use pinion_protocol::handshake::Handshake;
 use pinion_state::CoreId;
 use pinion_state::limits::{CORES_MAX, NODES_MAX};
 
@@ -32,9 +32,9 @@ use pinion_state::limits::{CORES_MAX, NODES_MAX};
 #[derive(Clone, Debug)]
 pub struct Neighbours {
     /// What this node says of itself.
-    pub card: Card,
+    pub handshake: Handshake,
     /// Where others are: their cores listen at this port and those behind it. Those that join later say so themselves.
-    /// Those with a host name are in [`Card::named_nodes`].
+    /// Those with a host name are in [`Handshake::named_nodes`].
     pub addresses: Vec<SocketAddr>,
     /// The port on which this node accepts TLS clients. The card may announce another.
     pub tls_port: Option<u16>,
@@ -55,15 +55,15 @@ const UNSENT_BYTES_MAX: usize = 64 << 20;
 pub const PLACES_MAX: usize = 2 * NODES_MAX;
 
 impl Neighbours {
-    /// The neighbours of a node that says `card` of itself.
+    /// The neighbours of a node that says `handshake` of itself.
     #[must_use]
-    pub fn new(card: Card) -> Self {
-        let own = card.endpoint().address();
-        let addresses = card.nodes.iter().copied().filter(|address| Some(*address) != own).collect();
-        let leaders = Arc::new(Leaders::new(card.groups as usize));
+    pub fn new(handshake: Handshake) -> Self {
+        let own = handshake.endpoint().address();
+        let addresses = handshake.nodes.iter().copied().filter(|address| Some(*address) != own).collect();
+        let leaders = Arc::new(Leaders::new(handshake.groups as usize));
         Self {
-            tls_port: card.client_tls_port,
-            card,
+            tls_port: handshake.client_tls_port,
+            handshake,
             addresses,
             leaders,
             unsent_bytes_max: UNSENT_BYTES_MAX,
@@ -75,9 +75,9 @@ impl Neighbours {
     #[must_use]
     pub fn announcing(mut self, announce: Option<&Announce>) -> Self {
         if let Some(Announce { host_name, port, tls_port, .. }) = announce {
-            self.card.client_host_name.clone_from(host_name);
-            self.card.client_port = port.unwrap_or(self.card.client_port);
-            self.card.client_tls_port = self.tls_port.map(|own| tls_port.unwrap_or(own));
+            self.handshake.client_host_name.clone_from(host_name);
+            self.handshake.client_port = port.unwrap_or(self.handshake.client_port);
+            self.handshake.client_tls_port = self.tls_port.map(|own| tls_port.unwrap_or(own));
         }
         self
     }
@@ -85,7 +85,8 @@ impl Neighbours {
     /// How many other nodes the configuration lists.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.addresses.len() + self.card.named_nodes.len() - usize::from(self.card.host_name.is_some())
+        self.addresses.len() + self.handshake.named_nodes.len()
+            - usize::from(self.handshake.host_name.is_some())
     }
 }
 
@@ -99,11 +100,11 @@ const _: () = assert!(CORES_MAX as u32 == 1 << CORE_BITS);
 /// It is named like a core, and replies find it by that name. The ids above those of the cores are dealt to the
 /// cores in turn, so a node has 65,280 names however many cores it has.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct GuestNames {
+pub(crate) struct RemoteRequesterNames {
     cores: u16,
 }
 
-impl GuestNames {
+impl RemoteRequesterNames {
     pub(crate) fn new(cores: u16) -> Self {
         Self { cores: cores.max(1) }
     }
@@ -113,34 +114,34 @@ impl GuestNames {
         (u16::MAX - CORES_MAX + 1) / self.cores
     }
 
-    /// The name of a guest of `core`. `number` is below [`GuestNames::per_core`].
+    /// The name of a guest of `core`. `number` is below [`RemoteRequesterNames::per_core`].
     pub(crate) const fn name(self, core: CoreId, number: u16) -> CoreId {
         CoreId(CORES_MAX + number * self.cores + core.0)
     }
 
     /// The core that a guest is connected to.
-    pub(crate) const fn host_of(self, guest: CoreId) -> CoreId {
-        CoreId((guest.0 - CORES_MAX) % self.cores)
+    pub(crate) const fn host_of(self, remote_requester: CoreId) -> CoreId {
+        CoreId((remote_requester.0 - CORES_MAX) % self.cores)
     }
 }
 
 /// The name of a guest on a node with [`CORES_MAX`] cores: the low bits are the core that it is connected to, the others
 /// its number there, from 1 on.
 #[must_use]
-pub const fn guest(core: CoreId, number: u8) -> CoreId {
+pub const fn remote_requester(core: CoreId, number: u8) -> CoreId {
     CoreId(core.0 | (number as u16) << CORE_BITS)
 }
 
 /// Whether this is a guest, and no core of this node.
 #[must_use]
-pub const fn is_guest(core: CoreId) -> bool {
+pub const fn is_remote_requester(core: CoreId) -> bool {
     core.0 >> CORE_BITS > 0
 }
 
 /// The core that a guest is connected to, on a node with [`CORES_MAX`] cores.
 #[must_use]
-pub const fn host_of(guest: CoreId) -> CoreId {
-    CoreId(guest.0 & (CORES_MAX - 1))
+pub const fn host_of(remote_requester: CoreId) -> CoreId {
+    CoreId(remote_requester.0 & (CORES_MAX - 1))
 }
 
 #[cfg(test)]
@@ -148,12 +149,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn guest_names_are_distinct_and_lead_back_to_their_core() {
+    fn remote_requester_names_are_distinct_and_lead_back_to_their_core() {
         for cores in [1, 3, 48, CORES_MAX] {
-            let (names, mut seen) = (GuestNames::new(cores), std::collections::BTreeSet::new());
+            let (names, mut seen) = (RemoteRequesterNames::new(cores), std::collections::BTreeSet::new());
             for core in (0..cores).map(CoreId) {
                 for name in (0..names.per_core()).map(|number| names.name(core, number)) {
-                    assert!(is_guest(name) && names.host_of(name) == core && seen.insert(name));
+                    assert!(is_remote_requester(name) && names.host_of(name) == core && seen.insert(name));
                 }
             }
             assert_eq!(seen.len(), 65_280);

@@ -259,14 +259,14 @@ pub fn argument_bytes(command: &Command<'_>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use pinion_state::layout::{Founding, Wanted};
+    use pinion_state::layout::{Bootstrap, Wanted};
     use pinion_state::{ClusterId, NodeId};
 
     use super::*;
 
     fn routes(cores: u16, groups: u32) -> (Layout, Routes) {
-        let founding = Founding::alone(ClusterId(1), NodeId(1));
-        let layout = Layout::found(&Wanted { cores, groups: Some(groups), founding });
+        let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
+        let layout = Layout::found(&Wanted { cores, groups: Some(groups), bootstrap });
         let routes = Routes::of(&layout);
         (layout, routes)
     }

@@ -433,15 +433,15 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use pinion_state::Layout;
-    use pinion_state::layout::{Founding, Wanted};
+    use pinion_state::layout::{Bootstrap, Wanted};
 
     use super::*;
 
     const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
     fn topology(cores: u16, groups: u32, core_ports: Vec<u16>, own: u16) -> Topology {
-        let founding = Founding::alone(ClusterId(u128::MAX), NodeId(7));
-        let layout = Layout::found(&Wanted { cores, groups: Some(groups), founding });
+        let bootstrap = Bootstrap::alone(ClusterId(u128::MAX), NodeId(7));
+        let layout = Layout::found(&Wanted { cores, groups: Some(groups), bootstrap });
         let advertising = Advertising { cluster: layout.cluster, core_ports, ..Advertising::default() };
         Topology::new(&advertising, layout.node, CoreId(own), 6379, &Routes::of(&layout))
     }

@@ -374,7 +374,7 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 | Action::Transaction(_)
                 | Action::Report(_)
                 | Action::Clients(_)
-                | Action::Chore(_)
+                | Action::BlockingJob(_)
                 | Action::PubSub(_)
                 | Action::Cluster(_)
                 | Action::Debug

@@ -15,7 +15,7 @@ use crate::action::PubSubAsk;
 use crate::family::ScriptAsk;
 
 /// A command of a block that needs the keys.
-pub enum Step {
+pub enum BlockCommand {
     Operation(Keyspace, OperationBuf),
     Script {
         ask: ScriptAsk,
@@ -30,7 +30,7 @@ pub enum Step {
     },
 }
 
-impl Step {
+impl BlockCommand {
     pub fn script(ask: ScriptAsk, request: &Request<'_>, database: u8) -> Self {
         Self::Script { ask, request: Rc::new(request.into()), database }
     }
@@ -45,8 +45,8 @@ impl Step {
 }
 
 impl Block {
-    /// Adds a [`Step::Script`] or a [`Step::WholeDatabase`].
-    pub fn push_script(&mut self, step: Step) {
+    /// Adds a [`BlockCommand::Script`] or a [`BlockCommand::WholeDatabase`].
+    pub fn push_script(&mut self, step: BlockCommand) {
         self.steps.push(step);
         self.plan.sources.push(Source::Script(Vec::new()));
     }

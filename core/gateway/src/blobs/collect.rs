@@ -10,7 +10,7 @@ use super::format::{Kind, LEASE, RELEASED, SHARDS, STORED, TOMBSTONE, id_of, key
 use super::peer::Verb;
 use super::{Blob, Blobs};
 use crate::codec::{decode, encode};
-use crate::store::{Error, Range, Record, Step, Transaction, millis_of, timestamp_of};
+use crate::store::{Error, Range, Record, RequestStep, Transaction, millis_of, timestamp_of};
 
 /// An upload is cancelled if its node does not renew its lease within this time.
 pub(super) const LEASE_MS: u64 = 60_000;
@@ -76,14 +76,14 @@ impl Blobs {
         for (name, value) in records {
             let ids: Vec<u128> = if kind == LEASE { vec![id_of(&name)?] } else { decode(&value)? };
             steps.extend([
-                Step::Expect(Range::one(key, &name), vec![(name.clone(), value)]),
-                Step::delete(key, &name),
+                RequestStep::Expect(Range::one(key, &name), vec![(name.clone(), value)]),
+                RequestStep::delete(key, &name),
             ]);
             for id in ids {
                 let key = &key_of(id);
                 steps.extend([
-                    Step::delete(key, &name_of(STORED, id)),
-                    Step::append(key, &name_of(TOMBSTONE, id), Vec::new()),
+                    RequestStep::delete(key, &name_of(STORED, id)),
+                    RequestStep::append(key, &name_of(TOMBSTONE, id), Vec::new()),
                 ]);
             }
         }
@@ -98,7 +98,7 @@ impl Blobs {
             let nodes = self.roster().ranking(id).until_complete(|node| self.is_usable(node));
             let nodes = nodes.into_iter().filter(|node| !self.is_unresponsive(*node));
             join_all(nodes.map(|node| self.call(node, Verb::Delete, id, 0..0, Bytes::new()))).await;
-            steps.push(Step::delete(key, name));
+            steps.push(RequestStep::delete(key, name));
         }
         self.store.request(&steps).await.map(drop)
     }

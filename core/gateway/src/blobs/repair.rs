@@ -21,7 +21,7 @@ use super::ranking::Ranking;
 use super::roster::{self, POLL_MS, Pass, Roster};
 use super::{Blobs, File};
 use crate::codec::encode;
-use crate::store::{Error, Range, Step};
+use crate::store::{Error, Range, RequestStep};
 
 /// The pause after a pass that has left nothing to do.
 const IDLE_POLLS: u64 = 600;
@@ -85,7 +85,7 @@ impl Blobs {
         let (mut pass, name) = (roster.clean_pass(node), roster::name_of(roster::PASS, node));
         if is_result_outdated {
             // Files may have gone while the node was stopped, or it may have to stand in for another.
-            self.store.request(&[Step::delete(roster::KEY, &name)]).await?;
+            self.store.request(&[RequestStep::delete(roster::KEY, &name)]).await?;
         }
         self.pass_version.set(Some(pass.version));
         for section in 0..=u8::MAX {
@@ -128,7 +128,7 @@ impl Blobs {
         if let Some(cause) = cause {
             tracing::warn!("this node lacks {} object files, and will try again: {cause}", pass.missing);
         }
-        self.store.request(&[Step::put(roster::KEY, &name, encode(&pass))]).await?;
+        self.store.request(&[RequestStep::put(roster::KEY, &name, encode(&pass))]).await?;
         Ok(pass)
     }
 
@@ -176,21 +176,22 @@ impl Blobs {
     /// Only an upload needs a partial file, because the copies of this pass have ended.
     async fn is_orphan(&self, (id, is_complete): File) -> Result<bool, Error> {
         let ranges = [LEASE, STORED, TOMBSTONE].map(|kind| record_of(kind, id));
-        let reads =
-            Vec::from_iter(ranges.into_iter().chain([Range::one(&key_of(id), SENTINEL)]).map(Step::Read));
+        let reads = Vec::from_iter(
+            ranges.into_iter().chain([Range::one(&key_of(id), SENTINEL)]).map(RequestStep::Read),
+        );
         let found =
             Vec::from_iter(self.store.request(&reads).await?.iter().map(|records| !records.is_empty()));
         Ok(if is_complete { found == [false, false, false, true] } else { !found[0] })
     }
 
     /// The steps that write each [`SENTINEL`]. There are none if files show that earlier records were lost.
-    pub(super) async fn sentinels(&self) -> Vec<Step> {
+    pub(super) async fn sentinels(&self) -> Vec<RequestStep> {
         for section in 0..=u8::MAX {
             if !self.volume.list(section).await.is_ok_and(|files| files.is_empty()) {
                 return Vec::new();
             }
         }
-        (0..SHARDS).map(|shard| Step::put(&shard_key(shard), SENTINEL, Vec::new())).collect()
+        (0..SHARDS).map(|shard| RequestStep::put(&shard_key(shard), SENTINEL, Vec::new())).collect()
     }
 
     /// Reads all local files, slowly, so that damage is repaired while other copies exist.

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::Blobs;
 use super::ranking::Ranking;
 use crate::codec::{decode, encode, stored, unreadable};
-use crate::store::{Error, Range, Step};
+use crate::store::{Error, Range, RequestStep};
 
 pub(super) const KEY: &[u8] = b"blobs:roster";
 /// The name of the [`Head`].
@@ -161,7 +161,7 @@ impl Blobs {
         };
         let is_member = |node: u64| view.placement.members.iter().any(|member| member.node == node);
         if is_member(node) && roster.addresses.get(&node) != Some(&self.options.address) {
-            steps.push(Step::put(KEY, &name_of(ADDRESS, node), encode(&self.options.address)));
+            steps.push(RequestStep::put(KEY, &name_of(ADDRESS, node), encode(&self.options.address)));
         }
         if head.version == 0 {
             steps.extend(self.sentinels().await);
@@ -169,12 +169,14 @@ impl Blobs {
         let is_newer = view.age > head.view.age && view.placement != head.view.placement;
         if head.version == 0 || view.cluster != head.view.cluster || is_newer {
             let stored = Vec::from_iter((head.version > 0).then(|| (vec![HEAD], encode(head))));
-            steps.push(Step::Expect(Range::one(KEY, &[HEAD]), stored));
+            steps.push(RequestStep::Expect(Range::one(KEY, &[HEAD]), stored));
             let known = roster.addresses.keys().chain(roster.missed.keys()).chain(roster.passes.keys());
             for &gone in known.filter(|node| !is_member(**node)) {
-                steps.extend([ADDRESS, MISSED, PASS].map(|kind| Step::delete(KEY, &name_of(kind, gone))));
+                steps.extend(
+                    [ADDRESS, MISSED, PASS].map(|kind| RequestStep::delete(KEY, &name_of(kind, gone))),
+                );
             }
-            steps.push(Step::put(KEY, &[HEAD], encode(&Head { version: head.version + 1, view })));
+            steps.push(RequestStep::put(KEY, &[HEAD], encode(&Head { version: head.version + 1, view })));
         }
         if steps.is_empty() {
             return Ok(roster);

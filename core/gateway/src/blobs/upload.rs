@@ -14,7 +14,7 @@ use super::format::{
 use super::ranking::Ranking;
 use super::{Blob, Blobs, roster};
 use crate::codec::encode;
-use crate::store::{Error, Step, Transaction};
+use crate::store::{Error, RequestStep, Transaction};
 
 /// How long a chunk waits for a further holder after a majority has it.
 const STRAGGLER_MS: u64 = 2000;
@@ -98,7 +98,7 @@ impl Blobs {
             (u128::from_le_bytes(self.store.random()), [self.store.random(), self.store.random()].concat());
         let blob = Blob { id, size: 0, key };
         let (lease, roster) = join(
-            self.store.request(&[Step::append(&key_of(id), &name_of(LEASE, id), Vec::new())]),
+            self.store.request(&[RequestStep::append(&key_of(id), &name_of(LEASE, id), Vec::new())]),
             self.update_roster(),
         )
         .await;
@@ -231,7 +231,8 @@ impl Blobs {
         if holders != first_holders {
             behind.extend(writers.iter().filter(|node| roster.has(**node) && !holders.contains(node)));
         }
-        let remind = |node| Step::put(roster::KEY, &roster::name_of(roster::MISSED, node), encode(&id));
+        let remind =
+            |node| RequestStep::put(roster::KEY, &roster::name_of(roster::MISSED, node), encode(&id));
         self.store.request(&Vec::from_iter(behind.into_iter().map(remind))).await.map(drop)
     }
 }

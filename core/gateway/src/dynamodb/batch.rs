@@ -12,7 +12,7 @@ use super::catalog::authorize;
 use super::error::{Error, Result, require};
 use super::get::GetRequest;
 use super::item::Packed;
-use super::layout::Place;
+use super::layout::RecordAddress;
 use super::reply::{Capacity, Detail};
 use super::table::Table;
 use super::value::{Item, item_size};
@@ -75,9 +75,9 @@ pub struct BatchWriteReply {
 pub fn distinct_places<'a, T>(
     tables: &'a [Rc<Table>],
     elements: &[T],
-    place: impl Fn(&T, &Table) -> Result<Place>,
+    place: impl Fn(&T, &Table) -> Result<RecordAddress>,
     message: &str,
-) -> Result<Vec<(&'a Table, Place)>> {
+) -> Result<Vec<(&'a Table, RecordAddress)>> {
     let places = tables.iter().zip(elements).map(|(table, element)| Ok((&**table, place(element, table)?)));
     let places: Vec<_> = places.collect::<Result<_>>()?;
     let distinct = BTreeSet::from_iter(places.iter().map(|(table, place)| (table.id, place))).len();

@@ -10,7 +10,7 @@ use super::DynamoDb;
 use super::catalog::{self, CATALOG};
 use super::codec::{decode_item, decode_json, encode_json};
 use super::error::{Error, Result};
-use super::layout::{HEADER, Place, bucket_key, expiry_name, found_item, read_items};
+use super::layout::{HEADER, RecordAddress, bucket_key, expiry_name, found_item, read_items};
 use super::table::{Space, Table};
 use crate::store::{Range, Record, Transaction, prefix_end};
 
@@ -232,7 +232,7 @@ async fn expire(
     let mut places = Vec::new();
     for (name, _) in entries {
         let name = name.get(expiry_name(space, 0).len()..).ok_or_else(Error::unreadable)?;
-        places.push((table, Place { bucket, name: name.to_vec() }));
+        places.push((table, RecordAddress { bucket, name: name.to_vec() }));
     }
     for ((_, place), found) in places.iter().zip(read_items(transaction, &places).await?) {
         table.stage(transaction, place, found_item(&found)?.as_ref(), None);

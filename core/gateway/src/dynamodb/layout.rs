@@ -18,7 +18,7 @@ use super::codec::{VERSION, decode_item, encode_item};
 use super::error::{Error, Result, require};
 use super::table::{Index, Schema, Space, Table};
 use super::value::{Item, Value};
-use crate::store::{Range, Record, Step, Store, Transaction};
+use crate::store::{Range, Record, RequestStep, Store, Transaction};
 
 /// The buckets of a new table.
 pub const BUCKETS: u32 = 128;
@@ -27,7 +27,7 @@ pub const HEADER: &[u8] = b"\xff";
 
 /// The place of a record in a table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct RecordAddress {
     pub bucket: u32,
     pub name: Vec<u8>,
 }
@@ -91,13 +91,13 @@ impl Table {
     }
 
     /// The bucket of a partition, and the beginning of its names.
-    pub fn partition(&self, space: Space, key: &[u8]) -> Place {
+    pub fn partition(&self, space: Space, key: &[u8]) -> RecordAddress {
         let mut name = space.prefix().to_vec();
         push_counted(&mut name, key);
-        Place { bucket: hash(key, self.buckets), name }
+        RecordAddress { bucket: hash(key, self.buckets), name }
     }
 
-    fn sorted(&self, space: Space, schema: &Schema, item: &Item) -> Result<Place> {
+    fn sorted(&self, space: Space, schema: &Schema, item: &Item) -> Result<RecordAddress> {
         let mut place = self.partition(space, &schema.encode_from(&schema.partition, item)?);
         if let Some(sort) = &schema.sort {
             place.name = with_sort_key(&place.name, &schema.encode_from(sort, item)?);
@@ -106,7 +106,7 @@ impl Table {
     }
 
     /// The place of an item, or of its entry in an index. It fails unless the item has valid keys.
-    pub fn place(&self, index: Option<&Index>, item: &Item) -> Result<Place> {
+    pub fn place(&self, index: Option<&Index>, item: &Item) -> Result<RecordAddress> {
         let Some(index) = index else { return self.sorted(Space::ITEMS, &self.key, item) };
         let mut place = self.sorted(index.space, &index.key, item)?;
         for attribute in self.key.attributes() {
@@ -116,7 +116,7 @@ impl Table {
     }
 
     /// The same for a key, which has no other attributes.
-    pub fn place_of_key(&self, index: Option<&Index>, key: &Item) -> Result<Place> {
+    pub fn place_of_key(&self, index: Option<&Index>, key: &Item) -> Result<RecordAddress> {
         const MISMATCH: &str = "The provided key element does not match the schema";
         let mut attributes =
             self.key.attributes().chain(index.iter().flat_map(|index| index.key.attributes()));
@@ -132,7 +132,7 @@ impl Table {
 
     /// The record of an item in a derived space, if it has one. An entry of a local index holds the whole
     /// item, so that a query for other attributes needs no further read.
-    pub fn entry(&self, space: Space, item: &Item) -> Option<(Place, Vec<u8>)> {
+    pub fn entry(&self, space: Space, item: &Item) -> Option<(RecordAddress, Vec<u8>)> {
         if let Some(index) = self.indexes.iter().find(|index| index.space == space) {
             let place = self.place(Some(index), item).ok()?;
             let value =
@@ -141,19 +141,22 @@ impl Table {
         }
         let expiry = self.expiry.as_ref().filter(|expiry| expiry.space == space)?;
         let Value::Number(time) = item.get(&expiry.attribute)? else { return None };
-        let Place { bucket, name } = self.place(None, item).ok()?;
-        Some((Place { bucket, name: [expiry_name(space, time.whole()?), name].concat() }, vec![VERSION]))
+        let RecordAddress { bucket, name } = self.place(None, item).ok()?;
+        Some((
+            RecordAddress { bucket, name: [expiry_name(space, time.whole()?), name].concat() },
+            vec![VERSION],
+        ))
     }
 
     /// Stages the change of an item, with its index entries.
     pub fn stage(
         &self,
         transaction: &mut Transaction,
-        place: &Place,
+        place: &RecordAddress,
         old: Option<&Item>,
         new: Option<&Item>,
     ) -> Vec<Written> {
-        let mut write = |place: &Place, value| match value {
+        let mut write = |place: &RecordAddress, value| match value {
             Some(value) => transaction.put(&self.bucket_key(place.bucket), &place.name, value),
             None => transaction.delete(&self.bucket_key(place.bucket), &place.name),
         };
@@ -181,13 +184,13 @@ impl Table {
 
     /// Reads a range of one of its buckets, in one request.
     pub async fn read(&self, store: &Store, range: &Range) -> Result<Vec<Record>> {
-        let steps = [Range::one(&range.key, HEADER), range.clone()].map(Step::Read);
+        let steps = [Range::one(&range.key, HEADER), range.clone()].map(RequestStep::Read);
         let mut found = store.request(&steps).await?;
         self.check_header(&found[0])?;
         Ok(found.swap_remove(1))
     }
 
-    pub fn item_range(&self, place: &Place) -> Range {
+    pub fn item_range(&self, place: &RecordAddress) -> Range {
         Range::one(&self.bucket_key(place.bucket), &place.name)
     }
 }
@@ -200,7 +203,7 @@ pub fn found_item(found: &[Record]) -> Result<Option<Item>> {
 /// Reads items with the headers of their buckets, in one request. [`found_item`] decodes each result.
 pub async fn read_items(
     transaction: &mut Transaction,
-    places: &[(&Table, Place)],
+    places: &[(&Table, RecordAddress)],
 ) -> Result<Vec<Vec<Record>>> {
     let ranges =
         places.iter().flat_map(|(table, place)| [table.header_range(place.bucket), table.item_range(place)]);

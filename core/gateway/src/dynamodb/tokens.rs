@@ -7,7 +7,7 @@ use super::codec::VERSION;
 use super::error::{Error, Kind, Result, require};
 use super::layout::hash;
 use crate::access::Caller;
-use crate::store::{Range, Step, Transaction};
+use crate::store::{Range, RequestStep, Transaction};
 
 const LIFETIME_MS: u64 = 10 * 60_000;
 /// The keys that tokens are spread over.
@@ -75,7 +75,10 @@ impl DynamoDb {
                 records.iter().filter(|(_, value)| decode(value).is_ok_and(|(time, _)| time <= now_ms));
             // The expectation protects a token that was used again meanwhile.
             let steps = expired.flat_map(|record| {
-                [Step::Expect(Range::one(key, &record.0), vec![record.clone()]), Step::delete(key, &record.0)]
+                [
+                    RequestStep::Expect(Range::one(key, &record.0), vec![record.clone()]),
+                    RequestStep::delete(key, &record.0),
+                ]
             });
             self.store.request(&Vec::from_iter(steps)).await?;
             let Some((last, _)) = records.last().filter(|_| range.is_cut(&records)) else { return Ok(()) };

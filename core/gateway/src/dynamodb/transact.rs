@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::batch::distinct_places;
 use super::error::{Error, Kind, Reason, Result, require};
 use super::get::{Get, GetRequest, project};
-use super::layout::{Place, found_item, read_items};
+use super::layout::{RecordAddress, found_item, read_items};
 use super::reply::{Capacity, Detail, Reply, read_units, write_units};
 use super::table::Table;
 use super::tokens::Token;
@@ -97,7 +97,7 @@ impl WriteAction {
 async fn stage_all(
     transaction: &mut Transaction,
     writes: &[Write],
-    places: &[(&Table, Place)],
+    places: &[(&Table, RecordAddress)],
 ) -> Result<Capacity> {
     let (mut capacity, mut reasons, mut bytes) = (Capacity::default(), Vec::new(), 0);
     for ((write, (table, place)), found) in

@@ -8,13 +8,13 @@ use super::codec::encode_item;
 use super::error::{Error, Kind, Result, invalid, require};
 use super::expression::{Condition, Names, Update};
 use super::item::Packed;
-use super::layout::{HEADER, Place, found_item, read_items};
+use super::layout::{HEADER, RecordAddress, found_item, read_items};
 use super::legacy::{Changes, Legacy, Tests};
 use super::reply::{Capacity, Detail, Reply, write_units};
 use super::table::Table;
 use super::value::{Item, check_item, item_size};
 use crate::access::{Caller, Right};
-use crate::store::{self, Step, Transaction};
+use crate::store::{self, RequestStep, Transaction};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
@@ -142,7 +142,7 @@ impl Write {
     }
 
     /// Checks it against its table, and returns the place of its item.
-    pub fn place(&self, table: &Table) -> Result<Place> {
+    pub fn place(&self, table: &Table) -> Result<RecordAddress> {
         // AWS returns these metrics only for tables with a local index.
         require!(
             self.metrics == Metrics::None || table.indexes.iter().all(|index| !index.is_local),
@@ -186,7 +186,12 @@ impl Write {
     }
 
     /// Stages a change. Returns the capacity that its index entries take.
-    pub fn stage(transaction: &mut Transaction, table: &Table, place: &Place, change: &Change) -> Capacity {
+    pub fn stage(
+        transaction: &mut Transaction,
+        table: &Table,
+        place: &RecordAddress,
+        change: &Change,
+    ) -> Capacity {
         let mut capacity = Capacity::default();
         capacity
             .add_entries(table, &table.stage(transaction, place, change.old.as_ref(), change.new.as_ref()));
@@ -249,11 +254,11 @@ impl DynamoDb {
     }
 
     /// Writes in one request, without reading the old item.
-    async fn write_blindly(&self, table: &Table, place: Place, write: &Write) -> Result<Capacity> {
+    async fn write_blindly(&self, table: &Table, place: RecordAddress, write: &Write) -> Result<Capacity> {
         let value = (write.verb == Verb::Put).then(|| encode_item(&write.target));
         let steps = [
-            Step::Expect(table.header_range(place.bucket), vec![(HEADER.to_vec(), table.header())]),
-            Step::Write { key: table.bucket_key(place.bucket), name: place.name, value },
+            RequestStep::Expect(table.header_range(place.bucket), vec![(HEADER.to_vec(), table.header())]),
+            RequestStep::Write { key: table.bucket_key(place.bucket), name: place.name, value },
         ];
         match self.store.request(&steps).await {
             Ok(_) => Ok(Capacity::of(table, None, write_units(item_size(&write.target)))),

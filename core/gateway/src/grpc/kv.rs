@@ -2,8 +2,8 @@
 //!
 //! | Invariant | Kept by |
 //! |---|---|
-//! | A version is named by its commit timestamp, and never changes. | [`Step::Append`] |
-//! | After a read at a timestamp, no version appears at or below it. | [`Step::Timestamp`] in the same request |
+//! | A version is named by its commit timestamp, and never changes. | [`RequestStep::Append`] |
+//! | After a read at a timestamp, no version appears at or below it. | [`RequestStep::Timestamp`] in the same request |
 //! | A read at a timestamp fails if the collector may have passed it. | the same step |
 //! | A tombstone that hides older versions is not removed before them. | `collector` |
 //! | A transaction writes only if its reads are still current (T8). | `transaction` |
@@ -26,7 +26,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::codec::unreadable;
 use crate::ordered::{KEY, Ordered};
 use crate::pool::{Exhausted, Pool};
-use crate::store::{self, Range, Record, Step, Store, stamped, timestamp_of};
+use crate::store::{self, Range, Record, RequestStep, Store, stamped, timestamp_of};
 pub use catalog::KeyRoute;
 pub use format::Version;
 use format::{after, prefix, tagged};
@@ -120,11 +120,11 @@ fn check_sizes(key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
     }
 }
 
-fn append(key: &[u8], value: Option<&[u8]>) -> Step {
-    Step::Append { key: KEY.to_vec(), name: prefix(key), value: tagged(value) }
+fn append(key: &[u8], value: Option<&[u8]>) -> RequestStep {
+    RequestStep::Append { key: KEY.to_vec(), name: prefix(key), value: tagged(value) }
 }
 
-/// Takes the result of a request's last step, which is [`Step::Timestamp`].
+/// Takes the result of a request's last step, which is [`RequestStep::Timestamp`].
 fn pop_timestamp(found: &mut Vec<Vec<Record>>) -> Result<u64, Error> {
     Ok(timestamp_of(&found.pop().and_then(|mut records| records.pop()).ok_or_else(unreadable)?.0))
 }
@@ -168,7 +168,7 @@ impl Kv {
     /// See [`Error`].
     pub async fn write(&self, key: &[u8], value: Option<&[u8]>) -> Result<u64, Error> {
         self.check_write(key, value)?;
-        self.commit(&[append(key, value), Step::Timestamp]).await
+        self.commit(&[append(key, value), RequestStep::Timestamp]).await
     }
 
     fn check_write(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
@@ -190,11 +190,12 @@ impl Kv {
         Ok(records.pop().map(Version::decode).transpose()?)
     }
 
-    /// Executes a request that ends in [`Step::Timestamp`], and reports its versions to the collector.
-    async fn commit(&self, steps: &[Step]) -> Result<u64, Error> {
+    /// Executes a request that ends in [`RequestStep::Timestamp`], and reports its versions to the collector.
+    async fn commit(&self, steps: &[RequestStep]) -> Result<u64, Error> {
         let result = self.store.request(steps).await;
         for step in steps {
-            if let (Step::Append { name, value, .. }, Ok(_) | Err(store::Error::Unknown(_))) = (step, &result)
+            if let (RequestStep::Append { name, value, .. }, Ok(_) | Err(store::Error::Unknown(_))) =
+                (step, &result)
             {
                 self.written.borrow_mut().note(name, value.len());
             }
@@ -209,7 +210,7 @@ impl Kv {
 
     /// Reads records for a snapshot, and returns its timestamp. `None` takes a new snapshot.
     async fn read_at(&self, range: Range, at: Option<u64>) -> Result<(u64, Vec<Record>), Error> {
-        let mut found = self.store.request(&[Step::Read(range), Step::Timestamp]).await?;
+        let mut found = self.store.request(&[RequestStep::Read(range), RequestStep::Timestamp]).await?;
         let now = pop_timestamp(&mut found)?;
         match at.unwrap_or(now) {
             at if at > now => Err(Error::Future(at)),

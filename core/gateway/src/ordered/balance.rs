@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::routes::{HEADER, plain, stored_name, stored_range};
 use super::{KEY, Ordered, Route};
 use crate::codec::encode;
-use crate::store::{Error, Range, Record, Step, millis_of};
+use crate::store::{Error, Range, Record, RequestStep, millis_of};
 
 /// A *piece* is this many records or bytes. A route splits when it has two pieces.
 pub(super) const PIECE_RECORDS: u32 = 4096;
@@ -116,7 +116,7 @@ impl Ordered {
     }
 
     async fn read_in(&self, route: &Route, range: &Range) -> Result<Vec<Record>, Error> {
-        let steps = [self.expect_header(route), Step::Read(stored_range(self.key_of(route), range))];
+        let steps = [self.expect_header(route), RequestStep::Read(stored_range(self.key_of(route), range))];
         Ok(self.store.request(&steps).await?.into_iter().flatten().map(plain).collect())
     }
 
@@ -168,7 +168,7 @@ impl Ordered {
     }
 
     /// Splits a route before a name, and returns the routes on both sides of it. A large route is split in
-    /// more places. The name must not end in a part of a [timestamp](Step::Append).
+    /// more places. The name must not end in a part of a [timestamp](RequestStep::Append).
     ///
     /// # Errors
     /// [`Error::Conflict`] if the route has changed, or the name is not inside it.
@@ -196,32 +196,32 @@ impl Ordered {
     }
 
     /// The step that moves the records of a route from a name on. Its limits allow for writes since they were measured.
-    fn moving(&self, source: &Route, from: &[u8], target: &Route) -> Step {
+    fn moving(&self, source: &Route, from: &[u8], target: &Route) -> RequestStep {
         let range = Range { bytes_max: 4 * PIECE_BYTES, ..Range::new(KEY, from, None, 4 * PIECE_RECORDS) };
-        Step::Move(stored_range(self.key_of(source), &range), self.key_of(target))
+        RequestStep::Move(stored_range(self.key_of(source), &range), self.key_of(target))
     }
 
     /// Replaces routes by those of the next version of the directory.
-    async fn replace(&self, old: &[&Route], new: &[&Route], moving: Step) -> Result<(), Error> {
+    async fn replace(&self, old: &[&Route], new: &[&Route], moving: RequestStep) -> Result<(), Error> {
         let (directory, version) = (&self.directory(), new[0].version);
         let previous = Vec::from_iter((version > 1).then(|| (HEADER.to_vec(), encode(&(version - 1)))));
         let mut steps = vec![
-            Step::Expect(Range::one(directory, HEADER), previous),
-            Step::put(directory, HEADER, encode(&version)),
+            RequestStep::Expect(Range::one(directory, HEADER), previous),
+            RequestStep::put(directory, HEADER, encode(&version)),
         ];
         for route in old {
             let (key, entry) = (self.key_of(route), stored_name(&route.start));
             steps.extend([
                 self.expect_header(route),
-                Step::delete(&key, HEADER),
-                Step::delete(directory, &entry),
+                RequestStep::delete(&key, HEADER),
+                RequestStep::delete(directory, &entry),
             ]);
         }
         for &route in new {
             let (key, entry) = (self.key_of(route), stored_name(&route.start));
             steps.extend([
-                Step::put(&key, HEADER, encode(route)),
-                Step::put(directory, &entry, encode(route)),
+                RequestStep::put(&key, HEADER, encode(route)),
+                RequestStep::put(directory, &entry, encode(route)),
             ]);
         }
         steps.push(moving);

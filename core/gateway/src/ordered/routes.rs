@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::Ordered;
 use crate::codec::{decode, encode, stored};
-use crate::store::{Error, Range, Record, Step, Watch};
+use crate::store::{Error, Range, Record, RequestStep, Watch};
 
 /// The name of a route's header, and of the directory's version.
 pub(super) const HEADER: &[u8] = &[0];
@@ -75,8 +75,8 @@ impl Ordered {
         [self.name, ":route:", itoa::Buffer::new().format(route.id)].concat().into_bytes()
     }
 
-    pub(super) fn expect_header(&self, route: &Route) -> Step {
-        Step::Expect(Range::one(&self.key_of(route), HEADER), route.header())
+    pub(super) fn expect_header(&self, route: &Route) -> RequestStep {
+        RequestStep::Expect(Range::one(&self.key_of(route), HEADER), route.header())
     }
 
     /// Reads the route that has the last names before `to`.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::routes::{HEADER, plain, stored_name, stored_range};
 use super::{KEY, Ordered, Route};
-use crate::store::{Error, Range, Record, Step};
+use crate::store::{Error, Range, Record, RequestStep};
 
 /// A request gives up after its routes have changed this often.
 const ATTEMPTS_MAX: u32 = 64;
@@ -15,7 +15,7 @@ const SPAN_MAX: usize = 4096;
 /// One attempt at a request.
 #[derive(Default)]
 struct Plan {
-    steps: Vec<Step>,
+    steps: Vec<RequestStep>,
     /// The routes that they use, by id and version.
     routes: BTreeMap<[u64; 2], Rc<Route>>,
     /// The routes of each read of the keyspace.
@@ -112,40 +112,42 @@ impl Ordered {
             let bytes: usize = own.iter().map(|(name, value)| name.len() + value.len()).sum();
             let (count_max, bytes_max) = (own.len() as u32 + 1, bytes as u32 + 1);
             let range = Range { count_max, bytes_max, ..stored_range(self.enlist(plan, &route), range) };
-            plan.steps.push(Step::Expect(range, own));
+            plan.steps.push(RequestStep::Expect(range, own));
         }
         if records.is_empty() { Ok(()) } else { Err(Error::Conflict) }
     }
 
     /// `spans` says how many routes each step reads.
-    async fn plan(&self, steps: &[Step], spans: &[usize]) -> Result<Plan, Error> {
-        let (mut plan, writes) = (Plan::default(), steps.iter().any(Step::writes));
+    async fn plan(&self, steps: &[RequestStep], spans: &[usize]) -> Result<Plan, Error> {
+        let (mut plan, writes) = (Plan::default(), steps.iter().any(RequestStep::writes));
         for (step, &span) in steps.iter().zip(spans) {
             match step {
-                Step::Read(range) if range.key == KEY => {
+                RequestStep::Read(range) if range.key == KEY => {
                     // A request that writes cannot be repeated with more routes.
                     assert!(!writes || *range == Range::one(KEY, &range.from), "it reads a range and writes");
                     let routes = self.span(range, span).await?;
                     for route in &routes {
                         self.count(route, &range.from, None);
                         let key = self.enlist(&mut plan, route);
-                        plan.steps.push(Step::Read(stored_range(key, range)));
+                        plan.steps.push(RequestStep::Read(stored_range(key, range)));
                     }
                     plan.reads.push(routes);
                 }
-                Step::Expect(range, records) if range.key == KEY => {
+                RequestStep::Expect(range, records) if range.key == KEY => {
                     self.plan_expectation(&mut plan, range, records).await?;
                 }
-                Step::Write { key, name, value } if key == KEY => {
+                RequestStep::Write { key, name, value } if key == KEY => {
                     let [key, name] = self.place(&mut plan, name, value.as_ref().map_or(0, Vec::len)).await?;
-                    plan.steps.push(Step::Write { key, name, value: value.clone() });
+                    plan.steps.push(RequestStep::Write { key, name, value: value.clone() });
                 }
                 // A boundary among the stamped records of a name lies after one that has existed, so after the new one.
-                Step::Append { key, name, value } if key == KEY => {
+                RequestStep::Append { key, name, value } if key == KEY => {
                     let [key, name] = self.place(&mut plan, name, value.len()).await?;
-                    plan.steps.push(Step::Append { key, name, value: value.clone() });
+                    plan.steps.push(RequestStep::Append { key, name, value: value.clone() });
                 }
-                Step::Move(range, to) if range.key == KEY || to == KEY => panic!("it moves ordered records"),
+                RequestStep::Move(range, to) if range.key == KEY || to == KEY => {
+                    panic!("it moves ordered records")
+                }
                 other => plan.steps.push(other.clone()),
             }
         }
@@ -155,7 +157,8 @@ impl Ordered {
 
     /// Removes those routes of a plan from the cache that have changed. Returns whether any has.
     async fn evict_outdated(&self, plan: &Plan) -> Result<bool, Error> {
-        let reads = plan.routes.values().map(|route| Step::Read(Range::one(&self.key_of(route), HEADER)));
+        let reads =
+            plan.routes.values().map(|route| RequestStep::Read(Range::one(&self.key_of(route), HEADER)));
         let headers = self.store.request(&Vec::from_iter(reads)).await?;
         let (cache, mut has_changed) = (&mut *self.cache.borrow_mut(), false);
         for (route, _) in
@@ -192,7 +195,7 @@ impl Ordered {
     }
 
     /// A read begins with one route. If that has too few records, the whole request runs again with more.
-    pub(super) async fn route_and_execute(&self, steps: &[Step]) -> Result<Vec<Vec<Record>>, Error> {
+    pub(super) async fn route_and_execute(&self, steps: &[RequestStep]) -> Result<Vec<Vec<Record>>, Error> {
         let mut spans = vec![1; steps.len()];
         for _ in 0..ATTEMPTS_MAX {
             let plan = self.plan(steps, &spans).await?;
@@ -206,7 +209,7 @@ impl Ordered {
             let (mut results, mut reads, mut is_complete) = (Vec::new(), plan.reads.into_iter(), true);
             for (step, span) in steps.iter().zip(&mut spans) {
                 match step {
-                    Step::Read(range) if range.key == KEY => {
+                    RequestStep::Read(range) if range.key == KEY => {
                         let mut routes = reads.next().expect("each read is planned");
                         let parts = Vec::from_iter(found.by_ref().take(routes.len()));
                         let records = take_within(range, parts.into_iter().flatten());
@@ -218,7 +221,7 @@ impl Ordered {
                             None => results.push(records),
                         }
                     }
-                    Step::Read(_) | Step::Timestamp => results.extend(found.next()),
+                    RequestStep::Read(_) | RequestStep::Timestamp => results.extend(found.next()),
                     _ => {}
                 }
             }

@@ -41,14 +41,18 @@ fn the_keyspace_behaves_like_one_key_while_its_routes_split_and_merge() {
                     bytes_max: rng.u32(..150),
                     ..Range::new(KEY, &name, to.as_deref(), rng.u32(..40))
                 };
-                seen.push(Step::Expect(range.clone(), model.read(range.clone()).await.unwrap()));
+                seen.push(RequestStep::Expect(range.clone(), model.read(range.clone()).await.unwrap()));
                 let recent = seen[rng.usize(seen.len().saturating_sub(9)..seen.len())].clone();
-                let (point, is_growing) = (Step::Read(Range::one(KEY, &word(rng))), round / 750 % 2 == 0);
-                let write =
-                    if is_growing { Step::put(KEY, &name, word(rng)) } else { Step::delete(KEY, &name) };
+                let (point, is_growing) =
+                    (RequestStep::Read(Range::one(KEY, &word(rng))), round / 750 % 2 == 0);
+                let write = if is_growing {
+                    RequestStep::put(KEY, &name, word(rng))
+                } else {
+                    RequestStep::delete(KEY, &name)
+                };
                 let steps = match rng.u8(..3) {
-                    0 => vec![Step::Read(range), Step::Read(Range::one(b"other", b"")), point],
-                    1 => vec![recent, write, Step::put(b"other", b"", name)],
+                    0 => vec![RequestStep::Read(range), RequestStep::Read(Range::one(b"other", b"")), point],
+                    1 => vec![recent, write, RequestStep::put(b"other", b"", name)],
                     _ => vec![write, point],
                 };
                 let found = nodes[rng.usize(..2)].store().request(&steps).await;
@@ -59,7 +63,7 @@ fn the_keyspace_behaves_like_one_key_while_its_routes_split_and_merge() {
             let all = model.read(Range::new(KEY, b"", None, 1000)).await.unwrap();
             nodes[0]
                 .store()
-                .request(&Vec::from_iter(all.iter().map(|(name, _)| Step::delete(KEY, name))))
+                .request(&Vec::from_iter(all.iter().map(|(name, _)| RequestStep::delete(KEY, name))))
                 .await
                 .unwrap();
             memory.sleep(700_000).await;
@@ -78,7 +82,9 @@ fn stamped_records_of_one_name_stay_in_order_across_routes() {
         let append = async |_| {
             let (store, mut stamps) = (node(&memory, 4).store(), Vec::new());
             for _ in 0..100 {
-                let found = store.request(&[Step::append(KEY, b"name", Vec::new()), Step::Timestamp]).await;
+                let found = store
+                    .request(&[RequestStep::append(KEY, b"name", Vec::new()), RequestStep::Timestamp])
+                    .await;
                 stamps.extend(found.map(|found| timestamp_of(&found[0][0].0)));
                 store.sleep(30).await;
             }
@@ -102,7 +108,7 @@ fn load_splits_a_route_unless_it_is_on_one_name() {
         let ordered = node(&memory, 1000);
         let store = ordered.store();
         store
-            .request(&Vec::from_iter((0..100).map(|name| Step::put(KEY, &[name], Vec::new()))))
+            .request(&Vec::from_iter((0..100).map(|name| RequestStep::put(KEY, &[name], Vec::new()))))
             .await
             .unwrap();
         for (names, routes) in [(1, 1), (50, 2)] {

@@ -19,7 +19,7 @@ use super::sweep::PAUSE_MS;
 use crate::blobs::release;
 use crate::codec::{decode, encode, stored, unreadable};
 use crate::ordered::KEY;
-use crate::store::{Error, Range, Step, Transaction, prefix_end};
+use crate::store::{Error, Range, RequestStep, Transaction, prefix_end};
 
 /// The first byte of the name of a [`Progress`].
 pub const PROGRESS: u8 = b'p';
@@ -68,8 +68,8 @@ impl S3 {
             return Ok(());
         }
         // The read sends it to a group that the write needs anyway.
-        let read = Step::Read(Range::one(BUCKETS, &bucket_name(bucket)));
-        match self.store.request(&[Step::ExpectTime(now_ms + LAG_MS_MAX), read]).await {
+        let read = RequestStep::Read(Range::one(BUCKETS, &bucket_name(bucket)));
+        match self.store.request(&[RequestStep::ExpectTime(now_ms + LAG_MS_MAX), read]).await {
             Err(Error::Conflict) => {
                 self.clock_checked_ms.set(Some(now_ms));
                 Ok(())

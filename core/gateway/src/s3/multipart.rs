@@ -17,7 +17,7 @@ use crate::blobs::{Blob, release};
 use crate::codec::{decode, encode};
 use crate::ordered::KEY;
 use crate::signature::hex;
-use crate::store::{Range, STEPS_MAX, Step, Transaction, VALUE_BYTES_MAX};
+use crate::store::{Range, RequestStep, STEPS_MAX, Transaction, VALUE_BYTES_MAX};
 
 const PARTS_MAX: u64 = 10_000;
 /// The least size of each part but the last.
@@ -189,7 +189,7 @@ impl S3 {
         let end_ms = Cell::new(0);
         let create = async |bucket| {
             end_ms.set(upload_end_ms(&self.find_rules(bucket).await?.0, &request.key, created_ms));
-            let step = Step::put(KEY, &upload_name(bucket, &request.key, id), encode(&upload));
+            let step = RequestStep::put(KEY, &upload_name(bucket, &request.key, id), encode(&upload));
             Ok(self.store.request(&[step]).await.map(drop)?)
         };
         self.catalog.write(&request.bucket, create).await?;

@@ -13,7 +13,7 @@ use super::fault::{Code, Fault, Result, Retry};
 use super::layout::catalog::{QUEUE, TAGS, TRASH};
 use super::layout::{CATALOG, Queue, REVISION, Trash, after, by_id, by_name, partition_key, range_from};
 use super::partition::{Open, first_records, value_of};
-use crate::store::{Range, Step, Transaction};
+use crate::store::{Range, RequestStep, Transaction};
 
 /// The partitions of a new standard queue. A FIFO queue has one.
 const PARTITIONS: u64 = 4;
@@ -85,7 +85,7 @@ impl Sqs {
     /// Reads a queue from the catalog, and updates the cache.
     pub(super) async fn load(&self, name: &str) -> Result<Option<Rc<Open>>> {
         let ranges = [Range::one(CATALOG, &by_name(QUEUE, name)), clock_range()];
-        let found = self.store.request(&ranges.map(Step::Read)).await?;
+        let found = self.store.request(&ranges.map(RequestStep::Read)).await?;
         self.observe_clock(&found[1])?;
         let mut cache = self.cache.borrow_mut();
         let cached = cache.remove(name);

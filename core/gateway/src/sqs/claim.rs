@@ -96,7 +96,7 @@ fn candidates(inbox: &Front, timers: Option<&Front>, now_ms: u64) -> Vec<(usize,
     order
 }
 
-struct Step<'a> {
+struct ClaimStep<'a> {
     edit: Edit<'a>,
     partition: usize,
     claim: Claim,
@@ -108,7 +108,7 @@ struct Step<'a> {
     progress: u32,
 }
 
-impl Step<'_> {
+impl ClaimStep<'_> {
     fn has_room(&self) -> bool {
         self.delivered.len() < self.claim.count_max && self.bytes < STEP_BYTES
     }
@@ -310,7 +310,7 @@ impl Sqs {
     /// Makes one attempt at a step. The caller holds the partition's `head_lock`.
     pub(super) async fn claim(&self, open: &Open, partition: usize, claim: Claim) -> Result<Outcome> {
         let (edit, _) = Edit::begin(self, open, partition, &[]).await?;
-        let mut step = Step {
+        let mut step = ClaimStep {
             edit,
             partition,
             claim,
@@ -334,7 +334,7 @@ impl Sqs {
             step.release_stranded().await?;
         }
         step.move_dead().await?;
-        let Step { mut edit, delivered, progress, .. } = step;
+        let ClaimStep { mut edit, delivered, progress, .. } = step;
         if let Some(attempt) = claim.attempt.filter(|_| !is_replay && !delivered.is_empty()) {
             let found = edit.read_expected(vec![Range::one(key, SEQUENCE)]).await?;
             let sequence = edit.last_sequence(&found[0])? + 1;

@@ -7,7 +7,7 @@ use super::Sqs;
 use super::codec::{decode, encode, stored};
 use super::fault::{Fault, Result};
 use super::layout::{CATALOG, catalog};
-use crate::store::{Range, Record, Step};
+use crate::store::{Range, Record, RequestStep};
 
 pub const TICK_MS: u64 = 10_000;
 /// The error of a period on the cluster clock: its resolution, and the age of a node's copy.
@@ -63,17 +63,19 @@ impl Sqs {
 
     /// Sleeps for a tick. Returns the new time if this node has advanced the clock. Without queues it stands still.
     pub(super) async fn tick(&self) -> Result<Option<u64>> {
-        let any = |kind| Step::Read(Range::prefixed(CATALOG, kind, 1));
-        let found =
-            self.store.request(&[Step::Read(clock_range()), any(catalog::QUEUE), any(catalog::TRASH)]).await;
+        let any = |kind| RequestStep::Read(Range::prefixed(CATALOG, kind, 1));
+        let found = self
+            .store
+            .request(&[RequestStep::Read(clock_range()), any(catalog::QUEUE), any(catalog::TRASH)])
+            .await;
         let read = found.map_err(Fault::from).and_then(|found| Ok((self.observe_clock(&found[0])?, found)));
         self.store.sleep(TICK_MS).await;
         let (before, mut found) = read?;
         if found[1..].iter().all(Vec::is_empty) {
             return Ok(None);
         }
-        let advance = Step::put(CATALOG, catalog::CLOCK, encode(&(before + TICK_MS)));
-        self.store.request(&[Step::Expect(clock_range(), found.swap_remove(0)), advance]).await?;
+        let advance = RequestStep::put(CATALOG, catalog::CLOCK, encode(&(before + TICK_MS)));
+        self.store.request(&[RequestStep::Expect(clock_range(), found.swap_remove(0)), advance]).await?;
         Ok(Some(before + TICK_MS))
     }
 }

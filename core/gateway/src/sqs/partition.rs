@@ -22,7 +22,7 @@ use super::layout::{
     GROUP, HEAD, Head, INBOX, OPEN_SEGMENT, Placed, Queue, REVISION, TIMER, UNIT, Unit, by_id, by_number,
     partition_key,
 };
-use crate::store::{LEVEL_2, Range, Record, Step};
+use crate::store::{LEVEL_2, Range, Record, RequestStep};
 
 /// A request gives up after this many conflicts.
 const ATTEMPTS_MAX: u32 = 48;
@@ -90,8 +90,8 @@ pub struct Edit<'a> {
     /// Whether a unit was appended to the inbox.
     pub has_appended: bool,
     head_before: Head,
-    expected: Vec<Step>,
-    writes: Vec<Step>,
+    expected: Vec<RequestStep>,
+    writes: Vec<RequestStep>,
     topics: Vec<Vec<u8>>,
 }
 
@@ -141,7 +141,7 @@ impl<'a> Edit<'a> {
 
     /// Reads ranges. The commit does not expect them.
     pub async fn read(&self, ranges: impl IntoIterator<Item = Range>) -> Result<Vec<Vec<Record>>> {
-        Ok(self.sqs.store.request(&Vec::from_iter(ranges.into_iter().map(Step::Read))).await?)
+        Ok(self.sqs.store.request(&Vec::from_iter(ranges.into_iter().map(RequestStep::Read))).await?)
     }
 
     /// Reads records that the commit expects.
@@ -152,7 +152,7 @@ impl<'a> Edit<'a> {
     }
 
     fn expect(&mut self, range: Range, records: Vec<Record>) {
-        self.expected.push(Step::Expect(range, records));
+        self.expected.push(RequestStep::Expect(range, records));
     }
 
     fn expect_value(&mut self, name: &[u8], value: &impl Field) {
@@ -160,11 +160,11 @@ impl<'a> Edit<'a> {
     }
 
     pub fn put(&mut self, name: &[u8], value: &impl Field) {
-        self.writes.push(Step::put(self.key, name, encode(value)));
+        self.writes.push(RequestStep::put(self.key, name, encode(value)));
     }
 
     pub fn delete(&mut self, name: &[u8]) {
-        self.writes.push(Step::delete(self.key, name));
+        self.writes.push(RequestStep::delete(self.key, name));
     }
 
     /// Makes the commit wake the long polls of the partition.
@@ -264,7 +264,7 @@ impl<'a> Edit<'a> {
             self.put(HEAD, &head);
         }
         let mut steps = self.expected;
-        steps.extend(names.iter().map(|name| Step::Read(Range::one(self.key, name))));
+        steps.extend(names.iter().map(|name| RequestStep::Read(Range::one(self.key, name))));
         steps.extend(self.writes);
         let result = self.sqs.store.request(&steps).await;
         if matches!(result, Ok(_) | Err(crate::store::Error::Unknown(_))) {

@@ -19,7 +19,7 @@ use super::layout::{
 };
 use super::partition::{Edit, Open, value_of};
 use super::send::TOKEN_MS;
-use crate::store::{Range, Step};
+use crate::store::{Range, RequestStep};
 
 /// The period of the search for expired records. Requests skip such records in the meantime.
 pub const SWEEP_MS: u64 = 30 * TICK_MS;
@@ -67,7 +67,7 @@ impl Sqs {
                 for partition in 0..trash.partitions as usize {
                     self.empty_key(&partition_key(trash.storage, partition)).await?;
                 }
-                self.store.request(&[Step::delete(CATALOG, &name)]).await?;
+                self.store.request(&[RequestStep::delete(CATALOG, &name)]).await?;
             }
         }
     }
@@ -79,7 +79,7 @@ impl Sqs {
             let Some((last, _)) = found.last() else { return Ok(()) };
             from = after(last);
             self.store
-                .request(&Vec::from_iter(found.iter().map(|(name, _)| Step::delete(key, name))))
+                .request(&Vec::from_iter(found.iter().map(|(name, _)| RequestStep::delete(key, name))))
                 .await?;
         }
     }

@@ -18,7 +18,7 @@ use super::Sqs;
 use crate::access::Caller;
 use crate::memory::{Memory, run};
 use crate::service::{Request, Service as _};
-use crate::store::{Error, Host, Record, Signals, Step, Store};
+use crate::store::{Error, Host, Record, RequestStep, Signals, Store};
 
 /// What the nodes of a test share.
 struct Cluster {
@@ -64,15 +64,17 @@ impl Cluster {
         })
     }
 
-    fn account(&self, steps: &[Step], found: &[Vec<Record>]) {
+    fn account(&self, steps: &[RequestStep], found: &[Vec<Record>]) {
         let (mut tombstones, mut found) = (self.tombstones.borrow_mut(), found.iter());
         for step in steps {
             let (range, records) = match step {
-                Step::Read(range) => (range, found.next().expect("each read has a result")),
-                Step::Expect(range, records) => (range, records),
-                Step::ExpectTime(_) => continue,
-                Step::Timestamp | Step::Append { .. } | Step::Move(..) => unreachable!("SQS does not use it"),
-                Step::Write { key, name, value } => {
+                RequestStep::Read(range) => (range, found.next().expect("each read has a result")),
+                RequestStep::Expect(range, records) => (range, records),
+                RequestStep::ExpectTime(_) => continue,
+                RequestStep::Timestamp | RequestStep::Append { .. } | RequestStep::Move(..) => {
+                    unreachable!("SQS does not use it")
+                }
+                RequestStep::Write { key, name, value } => {
                     self.written_keys.borrow_mut().insert(key.clone());
                     let place = (key.clone(), name.clone());
                     if value.is_none() {
@@ -95,7 +97,10 @@ impl Cluster {
 }
 
 impl Host for Machine {
-    fn execute<'a>(&'a self, steps: &'a [Step]) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
+    fn execute<'a>(
+        &'a self,
+        steps: &'a [RequestStep],
+    ) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
         Box::pin(async move {
             let result = self.cluster.memory.execute(steps).await;
             match &result {

@@ -3,7 +3,7 @@
 //! Reads take no locks. The commit is one request that repeats them as expectations, and then writes. So a
 //! transaction takes effect at its commit, and range reads have no phantoms (T8).
 
-use super::{Error, Range, Record, Step, Store};
+use super::{Error, Range, Record, RequestStep, Store};
 
 /// A transaction gives up after this many conflicts.
 const ATTEMPTS_MAX: u32 = 24;
@@ -13,8 +13,8 @@ const PAUSE_MS_MAX: u64 = 128;
 /// The reads and the buffered writes of one attempt. **Reads do not see its own writes.**
 pub struct Transaction {
     store: Store,
-    expected: Vec<Step>,
-    writes: Vec<Step>,
+    expected: Vec<RequestStep>,
+    writes: Vec<RequestStep>,
     /// How many requests the expectations come from.
     sources: u32,
 }
@@ -25,9 +25,11 @@ impl Transaction {
     /// # Errors
     /// See [`Error`].
     pub async fn read_all(&mut self, ranges: Vec<Range>) -> Result<Vec<Vec<Record>>, Error> {
-        let found = self.store.request(&Vec::from_iter(ranges.iter().cloned().map(Step::Read))).await?;
-        self.expected
-            .extend(ranges.into_iter().zip(&found).map(|(range, found)| Step::Expect(range, found.clone())));
+        let found =
+            self.store.request(&Vec::from_iter(ranges.iter().cloned().map(RequestStep::Read))).await?;
+        self.expected.extend(
+            ranges.into_iter().zip(&found).map(|(range, found)| RequestStep::Expect(range, found.clone())),
+        );
         self.sources += 1;
         Ok(found)
     }
@@ -51,28 +53,28 @@ impl Transaction {
     /// Makes the commit depend on a value that was not read here, such as a cached one.
     pub fn expect(&mut self, key: &[u8], name: &[u8], value: Option<Vec<u8>>) {
         let records = value.map(|value| (name.to_vec(), value)).into_iter().collect();
-        self.expected.push(Step::Expect(Range::one(key, name), records));
+        self.expected.push(RequestStep::Expect(Range::one(key, name), records));
         self.sources += 2;
     }
 
-    /// Makes the commit depend on the cluster's time. See [`Step::ExpectTime`].
+    /// Makes the commit depend on the cluster's time. See [`RequestStep::ExpectTime`].
     pub fn expect_time(&mut self, unix_ms: u64) {
-        self.expected.push(Step::ExpectTime(unix_ms));
+        self.expected.push(RequestStep::ExpectTime(unix_ms));
     }
 
     /// Writes a record at the commit.
     pub fn put(&mut self, key: &[u8], name: &[u8], value: Vec<u8>) {
-        self.writes.push(Step::put(key, name, value));
+        self.writes.push(RequestStep::put(key, name, value));
     }
 
     /// Writes a record at the commit, under a name and the timestamp of the commit.
     pub fn append(&mut self, key: &[u8], name: &[u8], value: Vec<u8>) {
-        self.writes.push(Step::append(key, name, value));
+        self.writes.push(RequestStep::append(key, name, value));
     }
 
     /// Deletes a record at the commit.
     pub fn delete(&mut self, key: &[u8], name: &[u8]) {
-        self.writes.push(Step::delete(key, name));
+        self.writes.push(RequestStep::delete(key, name));
     }
 
     async fn commit(mut self) -> Result<(), Error> {
@@ -148,7 +150,9 @@ mod tests {
             let work = async |transaction: &mut Transaction| {
                 attempts += 1;
                 let first = transaction.get(b"a", b"").await?;
-                store.request(&[Step::put(b"a", b"", vec![1]), Step::put(b"b", b"", vec![1])]).await?;
+                store
+                    .request(&[RequestStep::put(b"a", b"", vec![1]), RequestStep::put(b"b", b"", vec![1])])
+                    .await?;
                 if first == transaction.get(b"b", b"").await? { Ok(()) } else { Err(Error::TooLarge) }
             };
             assert_eq!((store.transact(work).await, attempts), (Ok(()), 2));

@@ -1,7 +1,7 @@
 use pinion_metrics::board::{Board, Health};
 use pinion_metrics::counters::Counters;
 use pinion_metrics::figures::{BOUNDS_MICROS, CoreFigures};
-use pinion_metrics::stages::{STAGES, Stages, Trail};
+use pinion_metrics::stages::{STAGES, StageTiming, Stages};
 use pinion_shard::{Load, RangeLoad};
 use pinion_wal::GroupId;
 
@@ -87,7 +87,7 @@ fn durations_fall_into_their_buckets_and_none_is_lost() {
     let (mut stages, per_micro) = (Stages::new(), 1_000);
     let micros = [3, 9, 11, 99, 5_000, 20_000_000];
     for micros in micros {
-        stages.record(&Trail::default(), 0, micros * per_micro, 1);
+        stages.record(&StageTiming::default(), 0, micros * per_micro, 1);
     }
     let whole = stages.whole_distribution(per_micro);
     let up_to = |bound: u64| -> u64 {

@@ -8,7 +8,7 @@ use pinion_config::Live;
 use pinion_gateway::access::{AccessKeys, Caller, Directory, Right};
 use pinion_mesh::publish::Published;
 use pinion_runtime::linux::Siblings;
-use pinion_shard::register::Register;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_state::catalog::accounts::KEY;
 
 use super::host::Boxed;
@@ -21,7 +21,7 @@ pub(super) struct Accounts {
     pub users: Published<Users>,
     /// Those of the node's file. They count only until the cluster shares its own.
     pub access_keys: Published<Option<AccessKeys>>,
-    pub register: Arc<Register>,
+    pub cluster_view: Arc<ClusterView>,
     pub cores: Arc<Siblings>,
     pub live: Published<Live>,
 }
@@ -29,14 +29,14 @@ pub(super) struct Accounts {
 impl Accounts {
     fn has_keys(&self) -> bool {
         self.access_keys.newest().is_some()
-            || self.register.accounts.get().is_some_and(|shared| shared.with_prefix(KEY).next().is_some())
+            || self.cluster_view.accounts.get().is_some_and(|shared| shared.with_prefix(KEY).next().is_some())
     }
 
     /// Returns a test that holds until the users or the keys change, or the lease ends. Call it before reading them.
     fn unchanged(&self) -> impl Fn() -> bool + use<> {
         let (this, users, keys) = (self.clone(), self.users.newest(), self.access_keys.newest());
         move || {
-            this.cores.now() < this.register.accounts.lease_end()
+            this.cores.now() < this.cluster_view.accounts.lease_end()
                 && Arc::ptr_eq(&users, &this.users.newest())
                 && Arc::ptr_eq(&keys, &this.access_keys.newest())
         }
@@ -62,7 +62,7 @@ impl Directory for Accounts {
     fn confirm(&self) -> Boxed<'_, bool> {
         Box::pin(async {
             let begun = self.cores.now();
-            while self.register.accounts.lease_end() <= begun {
+            while self.cluster_view.accounts.lease_end() <= begun {
                 if begun.plus_millis(self.live.newest().request_timeout_ms) <= self.cores.now() {
                     return false;
                 }
@@ -79,7 +79,7 @@ impl Directory for Accounts {
 
     fn find(&self, key_id: &str) -> Option<(String, Caller)> {
         let unchanged = self.unchanged();
-        let [secret, name] = match self.register.accounts.get() {
+        let [secret, name] = match self.cluster_view.accounts.get() {
             Some(accounts) => shared::find_key(&accounts, key_id)?,
             None => Option::as_ref(&self.access_keys.newest())?.get(key_id)?.clone(),
         };

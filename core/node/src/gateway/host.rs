@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pinion_gateway::pool::Pool;
-use pinion_gateway::store::{Error, Host, Record, Signals, Step, Turns};
-use pinion_shard::register::Register;
+use pinion_gateway::store::{Error, Host, Record, RequestStep, Signals, Turns};
+use pinion_shard::cluster_view::ClusterView;
 use pinion_state::Key;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tokio::sync::Notify;
@@ -32,7 +32,7 @@ pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 pub(super) struct CoreHost {
     links: Rc<Links>,
-    register: Arc<Register>,
+    cluster_view: Arc<ClusterView>,
     pool: Pool,
     turns: Turns,
     channel: String,
@@ -47,7 +47,7 @@ impl CoreHost {
     pub fn new(name: &str, shared: &super::Shared, links_max: usize) -> Self {
         Self {
             links: Links::start(shared.cores.clone(), shared.live.clone(), links_max),
-            register: shared.register.clone(),
+            cluster_view: shared.cluster_view.clone(),
             pool: shared.pool.clone(),
             turns: shared.turns.clone(),
             channel: format!("__gateway__:{name}"),
@@ -64,13 +64,13 @@ impl CoreHost {
     }
 
     /// `None` if the keys of a request are in several groups, or in an unknown one.
-    fn lane_of(&self, steps: &[Step], writes: bool) -> Option<Lane> {
+    fn lane_of(&self, steps: &[RequestStep], writes: bool) -> Option<Lane> {
         let mut keys = steps.iter().flat_map(keys_of).flatten();
         let Some(first) = keys.next() else { return Some(Lane::Keyless) };
         let group = self.group_of(first)?;
         keys.all(|key| key == first || self.group_of(key) == Some(group)).then(|| match writes {
             true => Lane::Writes(group),
-            false if steps.contains(&Step::Timestamp) => Lane::LockingReads(group),
+            false if steps.contains(&RequestStep::Timestamp) => Lane::LockingReads(group),
             false => Lane::Reads(group),
         })
     }
@@ -102,26 +102,27 @@ impl CoreHost {
     }
 }
 
-fn keys_of(step: &Step) -> [Option<&Vec<u8>>; 2] {
+fn keys_of(step: &RequestStep) -> [Option<&Vec<u8>>; 2] {
     match step {
-        Step::Read(range) | Step::Expect(range, _) => [Some(&range.key), None],
-        Step::Write { key, .. } | Step::Append { key, .. } => [Some(key), None],
-        Step::Move(range, to) => [Some(&range.key), Some(to)],
-        Step::Timestamp | Step::ExpectTime(_) => [None; 2],
+        RequestStep::Read(range) | RequestStep::Expect(range, _) => [Some(&range.key), None],
+        RequestStep::Write { key, .. } | RequestStep::Append { key, .. } => [Some(key), None],
+        RequestStep::Move(range, to) => [Some(&range.key), Some(to)],
+        RequestStep::Timestamp | RequestStep::ExpectTime(_) => [None; 2],
     }
 }
 
 /// The size of the expected records. A command has only their fingerprints.
-fn expected_bytes(steps: &[Step]) -> usize {
-    let records =
-        steps.iter().flat_map(|step| if let Step::Expect(_, records) = step { &records[..] } else { &[] });
+fn expected_bytes(steps: &[RequestStep]) -> usize {
+    let records = steps
+        .iter()
+        .flat_map(|step| if let RequestStep::Expect(_, records) = step { &records[..] } else { &[] });
     records.map(|(name, value)| name.len() + value.len()).sum()
 }
 
 impl Host for CoreHost {
-    fn execute<'a>(&'a self, steps: &'a [Step]) -> Boxed<'a, Result<Vec<Vec<Record>>, Error>> {
+    fn execute<'a>(&'a self, steps: &'a [RequestStep]) -> Boxed<'a, Result<Vec<Vec<Record>>, Error>> {
         Box::pin(async move {
-            let writes = steps.iter().any(Step::writes);
+            let writes = steps.iter().any(RequestStep::writes);
             let command = command(&[b"PINION", b"RECORDS", encode(steps).as_operation().bytes()]);
             // Besides the command, the caller holds its steps in up to two forms.
             let mut memory = self.pool.overdraw(3 * command.len() + expected_bytes(steps))?;
@@ -134,7 +135,7 @@ impl Host for CoreHost {
     fn check_room(&self) -> Result<(), Error> {
         const WHY: &str =
             "the disk is nearly full, and the rest is reserved for deletions. Delete data, or add disk space";
-        if self.register.is_short_of_space() { Err(Error::Unavailable(WHY.to_owned())) } else { Ok(()) }
+        if self.cluster_view.is_short_of_space() { Err(Error::Unavailable(WHY.to_owned())) } else { Ok(()) }
     }
 
     fn pool(&self) -> Pool {
@@ -146,7 +147,7 @@ impl Host for CoreHost {
     }
 
     fn feature_level(&self) -> u16 {
-        self.register.level().0
+        self.cluster_view.level().0
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the host of a gateway")]
@@ -181,6 +182,6 @@ impl Host for CoreHost {
     }
 
     fn group_of(&self, key: &[u8]) -> Option<u64> {
-        self.register.catalog()?.owner_of(Key::new(key).slot().0).map(|(group, _)| group.into())
+        self.cluster_view.catalog()?.owner_of(Key::new(key).slot().0).map(|(group, _)| group.into())
     }
 }

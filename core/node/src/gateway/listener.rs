@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::spawn_local;
 use tokio_rustls::TlsAcceptor;
 
-use super::places::{Eviction, Place, Places};
+use super::permits::{ConnectionPermit, Eviction, Places};
 use crate::NodeError;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ pub(super) fn bind(name: &'static str, address: SocketAddr) -> Result<(TcpListen
 }
 
 /// A connection, and its place within the limit.
-type Accepted = (TcpStream, (Place, Eviction));
+type Accepted = (TcpStream, (ConnectionPermit, Eviction));
 
 struct Port {
     listener: TcpListener,

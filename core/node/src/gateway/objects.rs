@@ -17,14 +17,14 @@ use pinion_gateway::blobs::{Blobs, Call, Cluster, Health, Options, View, Volume 
 use pinion_gateway::pool::Pool;
 use pinion_gateway::store::Error;
 use pinion_io::crypto::Keys;
-use pinion_shard::register::Register;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_state::Layout;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use wire::{Callee, Dialer};
 
 use super::host::{Boxed, CoreHost};
-use super::places::{Memory, Places};
+use super::permits::{Memory, Places};
 use super::{Budget, Quota, Shared, listener};
 use crate::NodeError;
 
@@ -44,7 +44,7 @@ impl ObjectStore {
     pub fn open(
         config: &Config,
         layout: &Layout,
-        register: &Arc<Register>,
+        cluster_view: &Arc<ClusterView>,
         objects: &Objects,
         keys: &Keys,
     ) -> Result<Option<Self>, NodeError> {
@@ -64,7 +64,7 @@ impl ObjectStore {
             (address, listener) = (nodes.own_endpoint().with_port(at.port()).to_string(), Some(bound));
         }
         let options = Options { node: layout.node.0, address, grace_ms: gateways.s3_grace_seconds * 1000 };
-        let fetches = objects.enable(register.clone(), layout);
+        let fetches = objects.enable(cluster_view.clone(), layout);
         if has_port {
             objects.report_rekeyed(None);
         }

@@ -1,13 +1,13 @@
 //! Translates between the requests of a gateway and the operations on records.
 
-use pinion_gateway::store::{Error, Range, Record, Step};
+use pinion_gateway::store::{Error, Range, Record, RequestStep};
 use pinion_state::Key;
 use pinion_state::operation::record::{self, ReadRecords, WriteRecords};
 use pinion_state::operation::{Encode, OperationBuf, Sequence};
 
 /// The operation that executes some steps.
 #[must_use]
-pub fn encode(steps: &[Step]) -> OperationBuf {
+pub fn encode(steps: &[RequestStep]) -> OperationBuf {
     fn range(Range { key, from, to, is_reverse, count_max, bytes_max }: &Range) -> record::Range<'_> {
         let (count_max, bytes_max) = ((*count_max).into(), (*bytes_max).into());
         record::Range {
@@ -20,18 +20,20 @@ pub fn encode(steps: &[Step]) -> OperationBuf {
         }
     }
     let encoded = steps.iter().map(|step| match step {
-        Step::Read(read) => record::Step::Read(range(read)),
-        Step::Expect(read, records) => {
+        RequestStep::Read(read) => record::RecordStep::Read(range(read)),
+        RequestStep::Expect(read, records) => {
             let records = records.iter().map(|(name, value)| (&name[..], &value[..]));
-            record::Step::Expect(range(read), record::fingerprint(records))
+            record::RecordStep::Expect(range(read), record::fingerprint(records))
         }
-        Step::ExpectTime(unix_ms) => record::Step::ExpectTime(*unix_ms),
-        Step::Timestamp => record::Step::Timestamp,
-        Step::Append { key, name, value } => record::Step::Append(Key::new(key), name, value),
-        Step::Move(moved, to) => record::Step::Move(range(moved), Key::new(to)),
-        Step::Write { key, name, value } => record::Step::Write(Key::new(key), name, value.as_deref()),
+        RequestStep::ExpectTime(unix_ms) => record::RecordStep::ExpectTime(*unix_ms),
+        RequestStep::Timestamp => record::RecordStep::Timestamp,
+        RequestStep::Append { key, name, value } => record::RecordStep::Append(Key::new(key), name, value),
+        RequestStep::Move(moved, to) => record::RecordStep::Move(range(moved), Key::new(to)),
+        RequestStep::Write { key, name, value } => {
+            record::RecordStep::Write(Key::new(key), name, value.as_deref())
+        }
     });
-    let (mut packed, writes) = (Vec::new(), steps.iter().any(Step::writes));
+    let (mut packed, writes) = (Vec::new(), steps.iter().any(RequestStep::writes));
     let steps = Sequence::pack(encoded, &mut packed);
     if writes { WriteRecords { steps }.encode() } else { ReadRecords { steps }.encode() }
 }

@@ -61,7 +61,7 @@ pub struct Parser {
 }
 
 /// One step through a request of counted arguments.
-enum Step {
+enum ParseStep {
     Whole,
     Empty,
     Need(usize),
@@ -114,9 +114,9 @@ impl Parser {
             };
             match step {
                 Err(error) => return Next::Broken { error },
-                Ok(Step::Need(need)) => return Next::Incomplete { consumed: skipped, need },
-                Ok(Step::Empty) => skipped += std::mem::take(&mut self.at),
-                Ok(Step::Whole) => {
+                Ok(ParseStep::Need(need)) => return Next::Incomplete { consumed: skipped, need },
+                Ok(ParseStep::Empty) => skipped += std::mem::take(&mut self.at),
+                Ok(ParseStep::Whole) => {
                     let end = std::mem::take(&mut self.at);
                     let request = Request::new(&rest[..end], &arguments.spans);
                     return Next::Request { request, consumed: skipped + end };
@@ -132,20 +132,20 @@ impl Parser {
         bytes: &[u8],
         arguments: &mut Arguments,
         limits: &Limits,
-    ) -> Result<Step, ProtocolError> {
+    ) -> Result<ParseStep, ProtocolError> {
         debug_assert!(self.at <= bytes.len(), "the bytes of a request in progress are presented again");
         let spans = &mut arguments.spans;
         let (mut at, mut missing);
         if self.missing == 0 {
             spans.clear();
             let Some((count, end)) = number(bytes, 1, ProtocolError::CountLineTooBig)? else {
-                return Ok(Step::Need(bytes.len() + 1));
+                return Ok(ParseStep::Need(bytes.len() + 1));
             };
             let count = argument_count(count, limits)?;
             at = end;
             if count == 0 {
                 self.at = at;
-                return Ok(Step::Empty);
+                return Ok(ParseStep::Empty);
             }
             missing = count;
         } else {
@@ -172,19 +172,19 @@ impl Parser {
         if self.spans.capacity() > SPANS_KEPT_MAX {
             self.spans = Vec::new();
         }
-        Ok(Step::Whole)
+        Ok(ParseStep::Whole)
     }
 
     /// Remembers a request that is not whole. The vectors change places: they keep circulating, and nothing is allocated.
     #[cold]
-    fn suspend(&mut self, at: usize, missing: usize, spans: &mut Vec<Span>, need: usize) -> Step {
+    fn suspend(&mut self, at: usize, missing: usize, spans: &mut Vec<Span>, need: usize) -> ParseStep {
         self.at = at;
         self.missing = missing;
         if spans.capacity() > SPANS_KEPT_MAX.max(spans.len() * 2) {
             spans.shrink_to(spans.len());
         }
         std::mem::swap(&mut self.spans, spans);
-        Step::Need(need)
+        ParseStep::Need(need)
     }
 
     /// Asserts the invariants above, given how many bytes of the request are held.

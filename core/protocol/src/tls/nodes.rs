@@ -104,15 +104,16 @@ impl NodeIdentity {
     ) -> Result<Self, IdentityError> {
         let own = certified((CERT, files.cert.as_ref()), (KEY, files.key.as_ref()), read)?;
         let roots = Arc::new(roots(CA, files.ca.as_ref(), read)?.1);
-        let of_guests = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+        let of_remote_requesters = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
         let lenient = planted::is("node-certificate-not-asked");
-        let of_guests = if lenient { of_guests.allow_unauthenticated() } else { of_guests };
-        let of_guests = of_guests.build().expect("there is a root");
+        let of_remote_requesters =
+            if lenient { of_remote_requesters.allow_unauthenticated() } else { of_remote_requesters };
+        let of_remote_requesters = of_remote_requesters.build().expect("there is a root");
         let of_dialed = WebPkiServerVerifier::builder_with_provider(roots, provider());
         let of_dialed = of_dialed.build().expect("there is a root");
 
         let (cert, chain, now) = (&own.cert[0], &own.cert[1..], UnixTime::now());
-        let judged = of_guests.verify_client_cert(cert, chain, now).and_then(|_| {
+        let judged = of_remote_requesters.verify_client_cert(cert, chain, now).and_then(|_| {
             node.map(|at| of_dialed.verify_server_cert(cert, chain, &server_name(at)?, &[], now)).transpose()
         });
         if let Err(error) = judged {
@@ -125,7 +126,7 @@ impl NodeIdentity {
         let mut accepting = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has suites for it")
-            .with_client_cert_verifier(of_guests)
+            .with_client_cert_verifier(of_remote_requesters)
             .with_cert_resolver(own.clone());
         accepting.send_tls13_tickets = 0;
         let mut dialing = ClientConfig::builder_with_provider(provider())

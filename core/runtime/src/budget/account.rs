@@ -10,7 +10,7 @@
 use pinion_io::Mono;
 use pinion_state::CoreId;
 
-use super::ledger::{Budgets, Claimant, Lease};
+use super::memory_budget::{Budgets, Claimant, Reservation};
 use super::usage::{Share, Usage};
 
 /// The unit of [`Account::fraction`] is one such part.
@@ -30,9 +30,9 @@ pub const fn exceeds_maxmemory(maxmemory: u64, used_bytes: u64) -> bool {
 
 /// The reservations of one core. The connections hold those for input and output.
 pub struct Account {
-    cache: Lease,
-    memtables: Lease,
-    proposals: Lease,
+    cache: Reservation,
+    memtables: Reservation,
+    proposals: Reservation,
     /// The limit on proposals that the groups were given last.
     proposal_bytes_max: usize,
     cache_claimant: Claimant,
@@ -133,13 +133,13 @@ impl Account {
 
 #[cfg(test)]
 mod tests {
-    use super::super::ledger::Ledger;
+    use super::super::memory_budget::MemoryBudget;
     use super::*;
 
     #[test]
     fn rows_give_way_to_requests_before_writes_are_refused() {
         const MIB: usize = 1 << 20;
-        let (budgets, usage) = (Ledger::divide(4 << 30, 2).budgets(), Usage::default());
+        let (budgets, usage) = (MemoryBudget::divide(4 << 30, 2).budgets(), Usage::default());
         let mut cores = [0, 1].map(|core| Account::new(CoreId(core), 2, &budgets, &usage));
         // Both cores want all they can get. Returns the sum of their limits in MiB.
         let mut settle = |maxmemory_mib: u64, request_mib: usize| {

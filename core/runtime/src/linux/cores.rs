@@ -18,8 +18,8 @@ use pinion_state::CoreId;
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{Mode, OFlags};
 
-use super::{Door, Doors, Host, HostOptions, RingError, Setup, Siblings};
-use crate::budget::ledger::Budget;
+use super::{Host, HostOptions, ListenSocket, ListenSockets, RingError, Setup, Siblings};
+use crate::budget::memory_budget::Budget;
 use crate::pin::{self, PinError};
 use crate::{Exit, Machine};
 
@@ -31,7 +31,7 @@ pub struct Plan {
     /// The CPU of each core.
     pub cpus: Vec<usize>,
     /// The bound sockets of each core.
-    pub doors: Vec<Doors>,
+    pub listen_sockets: Vec<ListenSockets>,
     /// Connections that wait to be accepted at each of them, at most.
     pub backlog: u32,
     /// The data directory; `None` for machines without a disk.
@@ -53,7 +53,7 @@ impl Plan {
     pub fn new(cpus: Vec<usize>, sockets: Vec<OwnedFd>) -> Self {
         Self {
             cpus,
-            doors: sockets.into_iter().map(|socket| vec![Door::plain(socket)]).collect(),
+            listen_sockets: sockets.into_iter().map(|socket| vec![ListenSocket::plain(socket)]).collect(),
             backlog: pinion_config::BACKLOG,
             data_dir: None,
             options: HostOptions::default(),
@@ -134,8 +134,8 @@ impl Cores {
         E: Send + 'static,
         F: Fn(Opening<'_>) -> Result<M, E> + Send + Sync + 'static,
     {
-        let Plan { cpus, doors, backlog, data_dir, mut options, live, tls_memory } = plan;
-        assert_eq!(cpus.len(), doors.len(), "every core has its sockets");
+        let Plan { cpus, listen_sockets, backlog, data_dir, mut options, live, tls_memory } = plan;
+        assert_eq!(cpus.len(), listen_sockets.len(), "every core has its sockets");
         let keepalive_secs = live.newest().clients.keepalive_secs;
         pin::check(&cpus)?;
         options.worker_cpus = pin::left_over(&cpus);
@@ -147,10 +147,11 @@ impl Cores {
         let (report, reports) = channel();
         let mut cores = Self { threads: Vec::new(), siblings: siblings.clone(), ended: ended.clone() };
         let mut gates = Vec::new();
-        let handles = doors.iter().flatten().map(Door::try_clone).collect::<Result<Vec<_>, _>>();
+        let handles =
+            listen_sockets.iter().flatten().map(ListenSocket::try_clone).collect::<Result<Vec<_>, _>>();
         let handles = handles.map_err(system("cannot duplicate a socket"))?;
         let open = Arc::new(open);
-        for ((mesh, cpu), sockets) in meshes.into_iter().zip(cpus.clone()).zip(doors) {
+        for ((mesh, cpu), sockets) in meshes.into_iter().zip(cpus.clone()).zip(listen_sockets) {
             let (go, gate) = channel();
             let seed = Seed {
                 cpu,
@@ -281,7 +282,7 @@ struct Seed {
     /// Those of all cores.
     cpus: Vec<usize>,
     mesh: Mesh,
-    sockets: Doors,
+    sockets: ListenSockets,
     data_dir: Option<PathBuf>,
     options: HostOptions,
     siblings: Arc<Siblings>,
@@ -322,7 +323,7 @@ impl Seed {
     fn open<M: Machine, E>(
         self,
         open: &dyn Fn(Opening<'_>) -> Result<M, E>,
-    ) -> Result<(Host, M, Doors), StartError<E>> {
+    ) -> Result<(Host, M, ListenSockets), StartError<E>> {
         let Self { cpu, cpus, mesh, sockets, data_dir, options, siblings, live, tls_memory } = self;
         pin::pin(cpu)?;
         let data_dir = data_dir.as_ref().map(|dir| {

@@ -26,7 +26,7 @@ pub struct Dials {
     /// Where lookups run.
     worker_cpus: Vec<usize>,
     /// What the ring waits for, by the slot of its token.
-    steps: Vec<Option<(Attempt, Step)>>,
+    steps: Vec<Option<(Attempt, DialState)>>,
     attempts: u64,
 }
 
@@ -40,7 +40,7 @@ struct Attempt {
     has_connected: bool,
 }
 
-enum Step {
+enum DialState {
     /// Waits for addresses, to connect to them at this port.
     Resolving(Arc<Lookup>, u16),
     Connecting(OwnedFd),
@@ -62,7 +62,7 @@ impl Dials {
     /// Begins to connect to a name. A ticket that still waits for this name continues that attempt.
     pub fn begin_by_name(&mut self, ticket: u32, name: HostName, port: u16, ring: &mut Ring) {
         let waiting = self.steps.iter_mut().flatten().find_map(|(attempt, step)| match step {
-            Step::Resolving(lookup, waiting_port)
+            DialState::Resolving(lookup, waiting_port)
                 if (attempt.ticket, attempt.name.as_ref()) == (ticket, Some(&name)) =>
             {
                 (*waiting_port, attempt.has_connected) = (port, false);
@@ -77,8 +77,8 @@ impl Dials {
                 let lookup =
                     lookup.inspect_err(|cause| tracing::warn!("cannot start to resolve {name}: {cause}"));
                 let attempt = self.attempt(ticket, Some(name));
-                let Ok(lookup) = lookup else { return self.wait(attempt, Step::Failed, ring) };
-                self.wait(attempt.clone(), Step::Resolving(lookup.clone(), port), ring);
+                let Ok(lookup) = lookup else { return self.wait(attempt, DialState::Failed, ring) };
+                self.wait(attempt.clone(), DialState::Resolving(lookup.clone(), port), ring);
                 (attempt, lookup)
             }
         };
@@ -95,12 +95,12 @@ impl Dials {
         let Attempt { number, ticket, .. } = attempt;
         match step {
             _ if attempt.has_connected => return None,
-            Step::Resolving(lookup, port) => {
+            DialState::Resolving(lookup, port) => {
                 for &ip in lookup.addresses() {
                     self.connect(attempt.clone(), SocketAddr::new(ip, port), ring);
                 }
             }
-            Step::Connecting(socket) if completion.result > 0 && is_connected(&socket) => {
+            DialState::Connecting(socket) if completion.result > 0 && is_connected(&socket) => {
                 for (other, _) in self.steps.iter_mut().flatten() {
                     other.has_connected |= other.number == number;
                 }
@@ -109,7 +109,7 @@ impl Dials {
                     Some(Arrival { socket, way: Way::Dialed(ticket), name: attempt.name }),
                 ));
             }
-            Step::Connecting(_) | Step::Failed => {}
+            DialState::Connecting(_) | DialState::Failed => {}
         }
         self.steps.iter().flatten().all(|(other, _)| other.number != number).then_some((ticket, None))
     }
@@ -120,14 +120,16 @@ impl Dials {
     }
 
     fn connect(&mut self, attempt: Attempt, address: SocketAddr, ring: &mut Ring) {
-        self.wait(attempt, connecting(address).map_or(Step::Failed, Step::Connecting), ring);
+        self.wait(attempt, connecting(address).map_or(DialState::Failed, DialState::Connecting), ring);
     }
 
-    fn wait(&mut self, attempt: Attempt, step: Step, ring: &mut Ring) {
+    fn wait(&mut self, attempt: Attempt, step: DialState, ring: &mut Ring) {
         let op = match &step {
-            Step::Resolving(lookup, _) => Op::Poll { fd: lookup.as_fd().as_raw_fd(), for_writing: false },
-            Step::Connecting(socket) => Op::Poll { fd: socket.as_raw_fd(), for_writing: true },
-            Step::Failed => Op::Nop,
+            DialState::Resolving(lookup, _) => {
+                Op::Poll { fd: lookup.as_fd().as_raw_fd(), for_writing: false }
+            }
+            DialState::Connecting(socket) => Op::Poll { fd: socket.as_raw_fd(), for_writing: true },
+            DialState::Failed => Op::Nop,
         };
         let slot = self.steps.iter().position(Option::is_none).unwrap_or_else(|| {
             self.steps.push(None);

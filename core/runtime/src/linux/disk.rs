@@ -51,7 +51,7 @@ struct OpenFile {
 struct Flying {
     id: OpId,
     kind: OpKind,
-    place: Place,
+    place: OperationSubject,
     offset: Option<u64>,
     lane: Lane,
     work: Work,
@@ -59,12 +59,12 @@ struct Flying {
 }
 
 /// What an operation is about. The name of a file is looked up only when it failed.
-enum Place {
+enum OperationSubject {
     File(FileId),
     Path(String),
 }
 
-impl Place {
+impl OperationSubject {
     fn error(self, disk: &Disk, op: OpKind, offset: Option<u64>, cause: Cause) -> DiskError {
         let path = match self {
             Self::File(file) => disk.path_of(file),
@@ -132,7 +132,7 @@ enum Work {
 }
 
 /// What becomes of an operation after a step of it.
-enum Step {
+enum Continuation {
     Done(Result<Done, Cause>),
     /// It goes on with another submission.
     Again(Work),
@@ -181,12 +181,12 @@ impl DiskOps {
         let slot = completion.token.slot();
         let mut flying = self.flying[slot as usize].take().expect("an operation completes once");
         match self.step(disk, flying.work, completion.result) {
-            Step::Done(result) => {
+            Continuation::Done(result) => {
                 self.free.push(slot);
                 let Flying { id, kind, place, offset, .. } = flying;
                 disk.complete(id, result.map_err(|cause| place.error(disk, kind, offset, cause)));
             }
-            Step::Again(work) => {
+            Continuation::Again(work) => {
                 flying.work = work;
                 self.flying[slot as usize] = Some(flying);
                 self.push(slot, ring);
@@ -201,7 +201,11 @@ impl DiskOps {
         let lane = self.lane_of(kind, &place);
         match self.prepare(disk, id, op, ring) {
             Ok(Prepared::Fly(work, call)) => {
-                let _file = if let Place::File(file) = place { self.file(file).ok().cloned() } else { None };
+                let _file = if let OperationSubject::File(file) = place {
+                    self.file(file).ok().cloned()
+                } else {
+                    None
+                };
                 let slot = self.free.pop().unwrap_or_else(|| {
                     self.flying.push(None);
                     u32::try_from(self.flying.len() - 1).expect("operations are counted in 32 bits")
@@ -226,11 +230,11 @@ impl DiskOps {
         }
     }
 
-    fn lane_of(&self, kind: OpKind, place: &Place) -> Lane {
+    fn lane_of(&self, kind: OpKind, place: &OperationSubject) -> Lane {
         match place {
             _ if kind == OpKind::Read => Lane::Reads,
-            Place::File(file) => self.file(*file).map_or(Lane::Other, |file| file.lane),
-            Place::Path(path) => lane_of_path(path.as_bytes()),
+            OperationSubject::File(file) => self.file(*file).map_or(Lane::Other, |file| file.lane),
+            OperationSubject::Path(path) => lane_of_path(path.as_bytes()),
         }
     }
 
@@ -356,8 +360,8 @@ impl DiskOps {
         unsafe { ring.push(Op::File(call, flying.lane), Token::disk(slot)) };
     }
 
-    fn step(&mut self, disk: &Disk, work: Work, result: i32) -> Step {
-        let failed = || Step::Done(Err(Cause::from_errno(-result)));
+    fn step(&mut self, disk: &Disk, work: Work, result: i32) -> Continuation {
+        let failed = || Continuation::Done(Err(Cause::from_errno(-result)));
         match work {
             Work::Open { file, path, target, mut access, direct: true } if result == -libc::EINVAL => {
                 // The file system knows no direct I/O. A file it made before it found out is opened as it is.
@@ -368,64 +372,73 @@ impl DiskOps {
                 {
                     access = Access::ReadWrite;
                 }
-                Step::Again(Work::Open { file, path, target, access, direct: false })
+                Continuation::Again(Work::Open { file, path, target, access, direct: false })
             }
             Work::Read { fd, buf, len, got } if result == -libc::EINTR || result == -libc::EAGAIN => {
-                Step::Again(Work::Read { fd, buf, len, got })
+                Continuation::Again(Work::Read { fd, buf, len, got })
             }
             Work::Remove { path, is_dir: false, held, link } if result == -libc::EISDIR => {
-                Step::Again(Work::Remove { path, is_dir: true, held, link })
+                Continuation::Again(Work::Remove { path, is_dir: true, held, link })
             }
             Work::LinkTarget { target, .. } if result < 0 => {
                 target.remove();
                 failed()
             }
             // The name is gone. The next start removes the file, if it still exists.
-            Work::RemoveTarget { is_synced: true, .. } if result < 0 => Step::Done(Ok(Done::Nothing)),
+            Work::RemoveTarget { is_synced: true, .. } if result < 0 => Continuation::Done(Ok(Done::Nothing)),
             // ramfs, NFS before version 4.2 and many FUSE file systems lack `fallocate`.
             Work::Preallocate { file, bytes } if matches!(-result, libc::EOPNOTSUPP | libc::ENOSYS) => {
-                Step::Done(self.extend(file, bytes))
+                Continuation::Done(self.extend(file, bytes))
             }
             _ if result < 0 => failed(),
             Work::Open { file, path, target: Some(target), .. } => {
                 let is_synced = pinion_io::planted::is("volume-not-synced");
-                Step::Again(Work::LinkTarget { file, fd: take_descriptor(result), path, target, is_synced })
+                Continuation::Again(Work::LinkTarget {
+                    file,
+                    fd: take_descriptor(result),
+                    path,
+                    target,
+                    is_synced,
+                })
             }
             Work::LinkTarget { file, fd, path, target, is_synced: false } => {
-                Step::Again(Work::LinkTarget { file, fd, path, target, is_synced: true })
+                Continuation::Again(Work::LinkTarget { file, fd, path, target, is_synced: true })
             }
             Work::LinkTarget { file, fd, path, .. } => {
-                Step::Done(self.opened(disk, file, fd, lane_of_path(path.as_bytes())))
+                Continuation::Done(self.opened(disk, file, fd, lane_of_path(path.as_bytes())))
             }
             Work::Remove { link: Some(link), .. } if link.is_gone() => {
-                Step::Again(Work::RemoveTarget { link, held: None, is_synced: false })
+                Continuation::Again(Work::RemoveTarget { link, held: None, is_synced: false })
             }
             Work::RemoveTarget { link, is_synced: false, .. } => {
                 let held = self
                     .trash
                     .as_ref()
                     .and_then(|trash| trash.hold(&link.target.volume.dir, &link.target.name));
-                Step::Again(Work::RemoveTarget { link, held, is_synced: true })
+                Continuation::Again(Work::RemoveTarget { link, held, is_synced: true })
             }
-            Work::Open { file, path, .. } => {
-                Step::Done(self.opened(disk, file, take_descriptor(result), lane_of_path(path.as_bytes())))
-            }
+            Work::Open { file, path, .. } => Continuation::Done(self.opened(
+                disk,
+                file,
+                take_descriptor(result),
+                lane_of_path(path.as_bytes()),
+            )),
             Work::Read { fd, buf, len, got } => {
                 let step = result.unsigned_abs() as usize;
                 let got = got + step;
                 if got == len {
-                    Step::Done(Ok(Done::Buffer(buf)))
+                    Continuation::Done(Ok(Done::Buffer(buf)))
                 } else if step == 0 || !got.is_multiple_of(SECTOR_BYTES) {
                     // Direct I/O transfers whole sectors: a read that ends within one has reached the end of the file.
-                    Step::Done(Err(Cause::Short { expected: len, got }))
+                    Continuation::Done(Err(Cause::Short { expected: len, got }))
                 } else {
-                    Step::Again(Work::Read { fd, buf, len, got })
+                    Continuation::Again(Work::Read { fd, buf, len, got })
                 }
             }
             Work::Write { buf, len } => {
                 let got = result.unsigned_abs() as usize;
                 let whole = got == len;
-                Step::Done(if whole {
+                Continuation::Done(if whole {
                     Ok(Done::Buffer(buf))
                 } else {
                     Err(Cause::Short { expected: len, got })
@@ -433,9 +446,9 @@ impl DiskOps {
             }
             Work::Remove { held: Some(held), .. } | Work::RemoveTarget { held: Some(held), .. } => {
                 self.trash.as_ref().expect("it holds the file").put(held);
-                Step::Done(Ok(Done::Nothing))
+                Continuation::Done(Ok(Done::Nothing))
             }
-            _ => Step::Done(Ok(Done::Nothing)),
+            _ => Continuation::Done(Ok(Done::Nothing)),
         }
     }
 
@@ -497,20 +510,22 @@ impl Prepared {
     }
 }
 
-fn place_of(op: &DiskOp) -> (Place, Option<u64>) {
+fn place_of(op: &DiskOp) -> (OperationSubject, Option<u64>) {
     match op {
         DiskOp::Open { path, .. } | DiskOp::Remove { path } | DiskOp::MakeDir { path } => {
-            (Place::Path(path.clone()), None)
+            (OperationSubject::Path(path.clone()), None)
         }
         DiskOp::Read { file, offset, .. } | DiskOp::Write { file, offset, .. } => {
-            (Place::File(*file), Some(*offset))
+            (OperationSubject::File(*file), Some(*offset))
         }
         DiskOp::Close { file } | DiskOp::Sync { file } | DiskOp::Preallocate { file, .. } => {
-            (Place::File(*file), None)
+            (OperationSubject::File(*file), None)
         }
-        DiskOp::Rename { from, .. } | DiskOp::Link { from, .. } => (Place::Path(from.clone()), None),
-        DiskOp::List { dir } | DiskOp::SyncDir { dir } => (Place::Path(dir.clone()), None),
-        DiskOp::FreeSpace => (Place::Path(String::from(".")), None),
+        DiskOp::Rename { from, .. } | DiskOp::Link { from, .. } => {
+            (OperationSubject::Path(from.clone()), None)
+        }
+        DiskOp::List { dir } | DiskOp::SyncDir { dir } => (OperationSubject::Path(dir.clone()), None),
+        DiskOp::FreeSpace => (OperationSubject::Path(String::from(".")), None),
     }
 }
 

@@ -121,9 +121,9 @@ fn listening_alone(address: SocketAddr) -> rustix::io::Result<OwnedFd> {
 
 /// Lets clients connect to sockets of [`bind`]. They wait until they are accepted, at most `backlog` at each. Who is silent
 /// for `keepalive_secs` is asked whether it is still there; 0: nobody is.
-pub fn listen(doors: &[Door], backlog: u32, keepalive_secs: u32) -> std::io::Result<()> {
+pub fn listen(listen_sockets: &[ListenSocket], backlog: u32, keepalive_secs: u32) -> std::io::Result<()> {
     let backlog = i32::try_from(backlog).unwrap_or(i32::MAX);
-    for Door { socket, way, .. } in doors {
+    for ListenSocket { socket, way, .. } in listen_sockets {
         if let Way::Unix(_) = way {
             rustix::net::listen(socket, backlog)?;
             continue;
@@ -182,7 +182,7 @@ pub enum Way {
     /// Plain bytes over a socket file with this path.
     Unix(&'static str),
     /// Packets of another node, which has connected.
-    Guest,
+    RemoteRequester,
     /// Packets, over a connection that was made with this ticket.
     Dialed(u32),
 }
@@ -191,13 +191,13 @@ impl Way {
     /// Whether a client speaks there.
     #[must_use]
     pub const fn is_of_clients(self) -> bool {
-        !matches!(self, Self::Guest | Self::Dialed(_))
+        !matches!(self, Self::RemoteRequester | Self::Dialed(_))
     }
 }
 
 /// A bound socket of a core.
 #[derive(Debug)]
-pub struct Door {
+pub struct ListenSocket {
     /// The socket, of [`bind`] or [`bind_file`](super::bind_file).
     pub socket: OwnedFd,
     /// Which core has its connections.
@@ -206,7 +206,7 @@ pub struct Door {
     pub way: Way,
 }
 
-impl Door {
+impl ListenSocket {
     /// A port of all cores on which plain bytes are spoken.
     #[must_use]
     pub const fn plain(socket: OwnedFd) -> Self {
@@ -231,11 +231,11 @@ pub struct Arrival {
 }
 
 /// The sockets of a core.
-pub type Doors = Vec<Door>;
+pub type ListenSockets = Vec<ListenSocket>;
 
 /// A listening socket on the ring.
 pub struct Listener {
-    door: Door,
+    listen_socket: ListenSocket,
     /// Which one of the core's it is.
     number: u32,
     armed: bool,
@@ -253,21 +253,21 @@ pub enum Accepted {
 
 impl Listener {
     /// Accepts the clients of a socket that is listened on, as number `number` of its core.
-    pub fn start(door: Door, number: u32, ring: &mut Ring) -> Self {
-        let mut listener = Self { door, number, armed: false, retry_at: None, stopped: false };
+    pub fn start(listen_socket: ListenSocket, number: u32, ring: &mut Ring) -> Self {
+        let mut listener = Self { listen_socket, number, armed: false, retry_at: None, stopped: false };
         listener.arm(ring);
         listener
     }
 
     /// Which core has its connections.
     pub const fn placing(&self) -> Placing {
-        self.door.placing
+        self.listen_socket.placing
     }
 
     /// Accepts no more. Who is in the backlog is refused when the socket is dropped.
     pub fn stop(&mut self, ring: &mut Ring) {
         if !std::mem::replace(&mut self.stopped, true) && self.armed {
-            ring.cancel(self.door.socket.as_raw_fd(), Token::accept(self.number));
+            ring.cancel(self.listen_socket.socket.as_raw_fd(), Token::accept(self.number));
         }
     }
 
@@ -277,7 +277,7 @@ impl Listener {
         let accepted = match completion.result {
             socket @ 0.. => {
                 let socket = super::ring::take_descriptor(socket);
-                Accepted::Connection(Arrival { socket, way: self.door.way, name: None })
+                Accepted::Connection(Arrival { socket, way: self.listen_socket.way, name: None })
             }
             error => {
                 let peer_left =
@@ -309,7 +309,7 @@ impl Listener {
     fn arm(&mut self, ring: &mut Ring) {
         if !self.armed && !self.stopped {
             self.armed = true;
-            ring.start(Op::Accept(self.door.socket.as_raw_fd()), Token::accept(self.number));
+            ring.start(Op::Accept(self.listen_socket.socket.as_raw_fd()), Token::accept(self.number));
         }
     }
 }
@@ -327,25 +327,27 @@ mod tests {
     #[test]
     fn an_address_has_one_server() {
         let (sockets, address) = bind((Ipv4Addr::LOCALHOST, 0).into(), 2).expect("loopback can be bound");
-        let doors: Vec<Door> = sockets.into_iter().map(Door::plain).collect();
+        let listen_sockets: Vec<ListenSocket> = sockets.into_iter().map(ListenSocket::plain).collect();
         assert!(matches!(bind(address, 1), Err(ListenError::Busy { .. })), "nobody listens yet");
-        listen(&doors, 1024, 0).expect("bound sockets can be listened on");
+        listen(&listen_sockets, 1024, 0).expect("bound sockets can be listened on");
         assert!(matches!(bind(address, 1), Err(ListenError::Busy { .. })), "both would listen");
         let clients = [(); 20].map(|()| TcpStream::connect(address).expect("somebody listens"));
-        let mut ready: Vec<_> = doors
+        let mut ready: Vec<_> = listen_sockets
             .iter()
-            .map(|door| rustix::event::PollFd::new(&door.socket, rustix::event::PollFlags::IN))
+            .map(|listen_socket| {
+                rustix::event::PollFd::new(&listen_socket.socket, rustix::event::PollFlags::IN)
+            })
             .collect();
         rustix::event::poll(&mut ready, None).expect("waiting works");
-        let served = ready.iter().zip(&doors).find(|(ready, _)| !ready.revents().is_empty());
-        let (_, door) = served.expect("a client has come");
+        let served = ready.iter().zip(&listen_sockets).find(|(ready, _)| !ready.revents().is_empty());
+        let (_, listen_socket) = served.expect("a client has come");
         // The server closes first: its end of the connection stays for a while.
-        drop(rustix::net::accept(&door.socket).expect("it waits there"));
-        drop(doors);
+        drop(rustix::net::accept(&listen_socket.socket).expect("it waits there"));
+        drop(listen_sockets);
         drop(clients);
         let (sockets, _) = bind(address, 2).expect("nobody listens any more");
-        let doors: Vec<Door> = sockets.into_iter().map(Door::plain).collect();
-        listen(&doors, 1024, 0).expect("bound sockets can be listened on");
+        let listen_sockets: Vec<ListenSocket> = sockets.into_iter().map(ListenSocket::plain).collect();
+        listen(&listen_sockets, 1024, 0).expect("bound sockets can be listened on");
     }
 
     /// O5: an accept that failed is tried again after a pause, neither at once (the core would spin) nor never.
@@ -358,8 +360,8 @@ mod tests {
         };
         let (mut sockets, address) = bind((Ipv4Addr::LOCALHOST, 0).into(), 1).expect("loopback can be bound");
         // Nobody listens on the socket yet: every accept fails.
-        let door = Door::plain(sockets.remove(0));
-        let mut listener = Listener::start(door, 0, &mut ring);
+        let listen_socket = ListenSocket::plain(sockets.remove(0));
+        let mut listener = Listener::start(listen_socket, 0, &mut ring);
         let mut now = Mono(1_000_000_000);
         for _ in 0..3 {
             let completion = next(&mut ring);
@@ -373,7 +375,7 @@ mod tests {
         }
         let completion = next(&mut ring);
         assert!(matches!(listener.accepted(completion, now, &mut ring), Accepted::Nothing));
-        rustix::net::listen(&listener.door.socket, 1).expect("a bound socket can be listened on");
+        rustix::net::listen(&listener.listen_socket.socket, 1).expect("a bound socket can be listened on");
         assert_eq!(listener.retry(now.plus_millis(BACK_OFF_MS), &mut ring), None);
         let _client = TcpStream::connect(address).expect("somebody listens");
         let completion = next(&mut ring);
@@ -384,11 +386,11 @@ mod tests {
     #[test]
     fn connections_inherit_what_their_port_was_given() {
         let (mut sockets, address) = bind((Ipv4Addr::LOCALHOST, 0).into(), 1).expect("loopback can be bound");
-        let doors = [Door::plain(sockets.remove(0))];
+        let listen_sockets = [ListenSocket::plain(sockets.remove(0))];
         for (secs, idle, between) in [(300, 300, 100), (1, 1, 1), (u32::MAX, 32_767, 10_922)] {
-            listen(&doors, 1024, secs).expect("bound sockets can be listened on");
+            listen(&listen_sockets, 1024, secs).expect("bound sockets can be listened on");
             let _client = TcpStream::connect(address).expect("somebody listens");
-            let accepted = rustix::net::accept(&doors[0].socket).expect("it waits there");
+            let accepted = rustix::net::accept(&listen_sockets[0].socket).expect("it waits there");
             assert_eq!(sockopt::tcp_nodelay(&accepted), Ok(true));
             assert_eq!(sockopt::socket_keepalive(&accepted), Ok(true));
             assert_eq!(sockopt::tcp_keepidle(&accepted), Ok(Duration::from_secs(idle)));

@@ -18,7 +18,7 @@ use secure::{Secure, Secured};
 
 use super::ring::{Completion, Op, Ring, TIMED_HEADER_BYTES};
 use super::{Arrival, Token, TokenKind, Way};
-use crate::budget::ledger::Lease;
+use crate::budget::memory_budget::Reservation;
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd, receive_time};
 
 /// A closed connection whose peer takes nothing of what is left for this time, in milliseconds, is dropped.
@@ -164,7 +164,7 @@ impl Conn {
 impl Net {
     /// No connections yet. Those that speak TLS use this memory for it.
     /// Their hands are shaken within `handshake_ms` milliseconds.
-    pub fn new(memory: Lease, handshake_ms: u64) -> Self {
+    pub fn new(memory: Reservation, handshake_ms: u64) -> Self {
         Self { secure: Secure::new(memory, handshake_ms), ..Self::default() }
     }
 
@@ -629,7 +629,7 @@ impl Net {
 /// How the machine hears of a new connection.
 const fn arrived(way: Way, conn: ConnId, peer: Address, local: Address) -> Event {
     match way {
-        Way::Guest => Event::GuestCame { conn },
+        Way::RemoteRequester => Event::RemoteRequesterCame { conn },
         Way::Dialed(ticket) => Event::Reached { ticket, conn: Some(conn) },
         Way::Plain | Way::Tls | Way::Unix(_) => Event::Accepted { conn, peer, local },
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pinion_mesh::Parking;
-use pinion_mesh::chore::{self, Chore};
+use pinion_mesh::blocking_job::{self, BlockingJob};
 use pinion_state::CoreId;
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -28,9 +28,9 @@ pub struct Siblings {
     open: AtomicBool,
     stop: AtomicBool,
     /// What the cores want carried out, oldest first: who asks, with which ticket.
-    chores: Mutex<VecDeque<(CoreId, u32, Chore)>>,
+    blocking_jobs: Mutex<VecDeque<(CoreId, u32, BlockingJob)>>,
     /// Readable while there may be chores.
-    chore_bell: OwnedFd,
+    blocking_job_bell: OwnedFd,
 }
 
 struct Member {
@@ -68,9 +68,18 @@ impl Siblings {
         let members = parking.iter().map(|_| member()).collect::<io::Result<_>>()?;
         let clients = AtomicUsize::new(0);
         let (open, stop) = (AtomicBool::new(false), AtomicBool::new(false));
-        let chore_bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        let chores = Mutex::default();
-        Ok(Arc::new(Self { clock: Clock::new(), parking, members, clients, open, stop, chores, chore_bell }))
+        let blocking_job_bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        let blocking_jobs = Mutex::default();
+        Ok(Arc::new(Self {
+            clock: Clock::new(),
+            parking,
+            members,
+            clients,
+            open,
+            stop,
+            blocking_jobs,
+            blocking_job_bell,
+        }))
     }
 
     /// The time, by the clock of the cores.
@@ -219,29 +228,29 @@ impl Siblings {
     }
 
     /// Leaves a chore of `core` for the thread that carries them out; too many are refused at once.
-    pub(super) fn ask(&self, core: CoreId, ticket: u32, chore: Chore) {
-        let mut chores = self.chores.lock().unwrap_or_else(PoisonError::into_inner);
-        if chores.len() == chore::WAITING_MAX {
-            drop(chores);
-            return self.answer(core, ticket, &Err(chore::TOO_MANY.to_owned()));
+    pub(super) fn ask(&self, core: CoreId, ticket: u32, blocking_job: BlockingJob) {
+        let mut blocking_jobs = self.blocking_jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        if blocking_jobs.len() == blocking_job::WAITING_MAX {
+            drop(blocking_jobs);
+            return self.answer(core, ticket, &Err(blocking_job::TOO_MANY.to_owned()));
         }
-        chores.push_back((core, ticket, chore));
-        rustix::io::write(&self.chore_bell, &1_u64.to_ne_bytes()).expect("a bell can be rung");
+        blocking_jobs.push_back((core, ticket, blocking_job));
+        rustix::io::write(&self.blocking_job_bell, &1_u64.to_ne_bytes()).expect("a bell can be rung");
     }
 
     /// Readable while there may be chores.
     #[must_use]
-    pub const fn chore_bell(&self) -> &OwnedFd {
-        &self.chore_bell
+    pub const fn blocking_job_bell(&self) -> &OwnedFd {
+        &self.blocking_job_bell
     }
 
     /// Carries out the chores that wait, in their order, and wakes those who asked.
-    pub fn carry_out_chores(&self, carry_out: &mut dyn FnMut(Chore) -> chore::Answer) {
+    pub fn carry_out_blocking_jobs(&self, carry_out: &mut dyn FnMut(BlockingJob) -> blocking_job::Answer) {
         // Silent if nothing rang. What is asked from here on rings again.
-        let _ = rustix::io::read(&self.chore_bell, &mut [0; 8]);
-        let next = || self.chores.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
-        while let Some((core, ticket, chore)) = next() {
-            self.answer(core, ticket, &carry_out(chore));
+        let _ = rustix::io::read(&self.blocking_job_bell, &mut [0; 8]);
+        let next = || self.blocking_jobs.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+        while let Some((core, ticket, blocking_job)) = next() {
+            self.answer(core, ticket, &carry_out(blocking_job));
         }
     }
 
@@ -249,12 +258,12 @@ impl Siblings {
     pub fn let_look(&self) {
         for core in 0..self.members.len() {
             let core = CoreId(u16::try_from(core).expect("cores are counted in 16 bits"));
-            self.answer(core, chore::NOBODY, &Ok(()));
+            self.answer(core, blocking_job::NOBODY, &Ok(()));
         }
     }
 
-    fn answer(&self, core: CoreId, ticket: u32, answer: &chore::Answer) {
-        let (index, bytes) = (usize::from(core.0), chore::write_answer(answer));
+    fn answer(&self, core: CoreId, ticket: u32, answer: &blocking_job::Answer) {
+        let (index, bytes) = (usize::from(core.0), blocking_job::write_answer(answer));
         let member = &self.members[index];
         member.answers.lock().unwrap_or_else(PoisonError::into_inner).push((ticket, bytes));
         member.answer_count.fetch_add(1, Ordering::Release);

@@ -11,8 +11,8 @@ use std::path::Path;
 use pinion_cluster::routing::Upstream;
 use pinion_command::{MODULES, REDIS_VERSION};
 use pinion_io::crypto::{KeyId, Keys};
+use pinion_metrics::command_stats::CommandStats;
 use pinion_metrics::counters::Counters;
-use pinion_metrics::tally::Tally;
 use pinion_metrics::vitals::Facts;
 use pinion_state::Now;
 use pinion_state::members::Level;
@@ -71,7 +71,7 @@ pub struct Seen<'a> {
     /// What they counted.
     pub counters: &'a Counters,
     /// The same by command.
-    pub tally: &'a Tally,
+    pub command_stats: &'a CommandStats,
     /// Ticks of a microsecond.
     pub ticks_per_micro: u64,
     /// Stalled turns of the answering core by phase.
@@ -126,9 +126,9 @@ pub(super) fn render_under(
             if name == "cpu" { "CPU".to_owned() } else { name[..1].to_ascii_uppercase() + &name[1..] };
         let _ = write!(text, "# {title}\r\n");
         match name {
-            "commandstats" => text.push_str(&seen.tally.command_lines(seen.ticks_per_micro)),
-            "latencystats" => text.push_str(&seen.tally.latency_lines(seen.ticks_per_micro)),
-            "errorstats" => text.push_str(&seen.tally.error_lines()),
+            "commandstats" => text.push_str(&seen.command_stats.command_lines(seen.ticks_per_micro)),
+            "latencystats" => text.push_str(&seen.command_stats.latency_lines(seen.ticks_per_micro)),
+            "errorstats" => text.push_str(&seen.command_stats.error_lines()),
             _ => {
                 let primary = primary.filter(|_| name == "replication");
                 for (field, value) in primary.map_or_else(|| fields(name, seen, settings, now), replica) {
@@ -399,9 +399,10 @@ mod tests {
     fn shown(asked: &[&str]) -> String {
         let settings = Settings::new(CoreId(0), 1, NodeId(1));
         let counters = Counters { connections: 3, ..Counters::default() };
-        let mut tally = Tally::default();
-        tally.error(b"ERR no");
-        let seen = Seen { counters: &counters, tally: &tally, ticks_per_micro: 1_000, stalls: "" };
+        let mut command_stats = CommandStats::default();
+        command_stats.error(b"ERR no");
+        let seen =
+            Seen { counters: &counters, command_stats: &command_stats, ticks_per_micro: 1_000, stalls: "" };
         let asked: Vec<Vec<u8>> = asked.iter().map(|name| name.as_bytes().to_vec()).collect();
         render(&seen, &settings, Now::default(), &asked)
     }
@@ -432,7 +433,12 @@ mod tests {
         settings.vitals.set(Figures { user_micros, system_micros, resident_bytes: 7, resident_bytes_max: 9 });
         let counters =
             Counters { commands_per_second: 5, input_bytes_per_second: 1_536, ..Counters::default() };
-        let seen = Seen { counters: &counters, tally: &Tally::default(), ticks_per_micro: 1, stalls: "" };
+        let seen = Seen {
+            counters: &counters,
+            command_stats: &CommandStats::default(),
+            ticks_per_micro: 1,
+            stalls: "",
+        };
         let text = render(&seen, &settings, Now::default(), &[]);
         for line in [
             "used_cpu_user:1.500000",

@@ -13,7 +13,7 @@ use pinion_cluster::routing::owner::Owner;
 use pinion_io::Mono;
 use pinion_runtime::{ConnId, Outbox};
 use pinion_shard::Counting;
-use pinion_state::transaction::{Open, Standing, TransactionId};
+use pinion_state::transaction::{Open, RecordState, TransactionId};
 use pinion_state::{CoreId, KeyCount, KeyCounts};
 use pinion_wal::GroupId;
 
@@ -118,7 +118,7 @@ impl<O: Owner> Context<'_, O> {
     fn begin_count(&mut self) {
         let (now, Counts { waiting, next, running }) = (self.clock.now.mono, &mut self.state.counts);
         let open = self.owner.open_transactions().into_iter();
-        let is_prepared = |open: &Open| matches!(open.standing, Standing::Prepared { .. });
+        let is_prepared = |open: &Open| matches!(open.record_state, RecordState::Prepared { .. });
         let prepared = Vec::from_iter(open.filter(is_prepared).map(|open| (open.group, open.id)));
         let mut count = next.take().unwrap_or_else(|| {
             let scope = waiting[0].scope.clone();

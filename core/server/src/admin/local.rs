@@ -9,7 +9,7 @@ use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::{Hash, Reason, Users};
 use pinion_command::{CommandError, CommandId, Done, Local, Replies, Server, answer};
 use pinion_config::{Live, LiveError, NOTIFY_KEYSPACE_EVENTS, TLS_FILES};
-use pinion_mesh::chore::Chore;
+use pinion_mesh::blocking_job::BlockingJob;
 use pinion_mesh::publish::Seen;
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
@@ -100,7 +100,7 @@ impl<O: Owner> Context<'_, O> {
                 // Only the hash of a password may pass between threads.
                 self.connections.refuse(conn, &ALONE);
             } else {
-                self.chore(conn, command, Chore::SetConfig(pairs(&request)));
+                self.blocking_job(conn, command, BlockingJob::SetConfig(pairs(&request)));
             }
             return Flow::Next;
         }

@@ -10,8 +10,8 @@
 use std::net::SocketAddr;
 
 use pinion_cluster::routing::owner::Owner;
-use pinion_protocol::card::member_id;
 use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::handshake::member_id;
 use pinion_protocol::resp::Encoder;
 use pinion_runtime::ConnId;
 use pinion_shard::{NotReset, ReplicaStatus};
@@ -81,12 +81,18 @@ impl<O: Owner> Context<'_, O> {
         let tls_port = self.settings.neighbours.as_ref().and_then(|it| it.tls_port);
         let over_tls = port.is_some() && port == tls_port;
         let address = |node| {
-            self.cluster.peering.as_ref()?.cards().find(|card| card.node == node)?.client_address(over_tls)
+            self.cluster
+                .peering
+                .as_ref()?
+                .handshakes()
+                .find(|handshake| handshake.node == node)?
+                .client_address(over_tls)
         };
-        let names = self.cluster.peering.iter().flat_map(|peering| peering.cards()).filter_map(|card| {
-            let port = card.client_address(over_tls)?.port();
-            Some((card.node, Endpoint::Name(card.client_host_name.clone()?, port)))
-        });
+        let names =
+            self.cluster.peering.iter().flat_map(|peering| peering.handshakes()).filter_map(|handshake| {
+                let port = handshake.client_address(over_tls)?.port();
+                Some((handshake.node, Endpoint::Name(handshake.client_host_name.clone()?, port)))
+            });
         let members = self.owner.members().into_iter().flat_map(|members| members.all());
         let readers = self.owner.members().into_iter().flat_map(|members| &members.readers);
         let unreachable = self.cluster.peering.iter().flat_map(|peering| {

@@ -8,11 +8,11 @@
 use pinion_cluster::exchange::message::{self, Subject};
 use pinion_cluster::routing::owner::Owner;
 use pinion_command::{CommandId, Report};
-use pinion_mesh::chore;
+use pinion_mesh::blocking_job;
+use pinion_metrics::command_stats::CommandStats;
 use pinion_metrics::counters::Counters;
 use pinion_metrics::stages::{STAGES, Stage, StageFigures};
 use pinion_metrics::stalls::{CLASSES, PHASE_COUNT};
-use pinion_metrics::tally::Tally;
 use pinion_metrics::{Observer, TurnClock, slow, storage};
 use pinion_protocol::resp::{Encoder, Protocol, Request};
 use pinion_runtime::ConnId;
@@ -141,9 +141,14 @@ impl<O: Owner> Context<'_, O> {
     }
 
     /// Has something carried out beside the cores.
-    pub fn chore(&mut self, conn: ConnId, command: CommandId, chore: chore::Chore) {
-        let gathering = self.connections.gather(conn, command, Shape::Cores(Kind::Chore), 1);
-        self.state.chores.push((gathering, chore));
+    pub fn blocking_job(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        blocking_job: blocking_job::BlockingJob,
+    ) {
+        let gathering = self.connections.gather(conn, command, Shape::Cores(Kind::BlockingJob), 1);
+        self.state.blocking_jobs.push((gathering, blocking_job));
     }
 
     /// Sends the questions of this turn.
@@ -151,8 +156,8 @@ impl<O: Owner> Context<'_, O> {
         if !self.connections.router.feed.wanting_info.is_empty() {
             self.begin_queued_infos();
         }
-        for (ticket, chore) in self.state.chores.drain(..) {
-            outbox.chore(ticket, chore);
+        for (ticket, blocking_job) in self.state.blocking_jobs.drain(..) {
+            outbox.blocking_job(ticket, blocking_job);
         }
         for (core, gathering, subject, detail) in self.state.questions.drain(..) {
             let mut question = outbox.buffer();
@@ -222,7 +227,7 @@ impl<O: Owner> Context<'_, O> {
                     numbers(&figures).iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
                 }
             }
-            Subject::ResetStages => self.observer.reset_durations(&mut self.connections.router.tally),
+            Subject::ResetStages => self.observer.reset_durations(&mut self.connections.router.command_stats),
             Subject::Latency => {
                 sample(self.settings.core, &self.connections.router, self.observer, self.clock.now.mono)
                     .write(out)
@@ -245,7 +250,7 @@ impl<O: Owner> Context<'_, O> {
             Subject::Clients => unreachable!("a list is begun elsewhere"),
             Subject::ResetStatistics => {
                 self.observer.counted_before = self.counters();
-                self.connections.router.tally.reset();
+                self.connections.router.command_stats.reset();
             }
             Subject::Denials => self.access.denied.write(out),
             Subject::ResetDenials => self.access.denied.reset(),
@@ -256,7 +261,7 @@ impl<O: Owner> Context<'_, O> {
             Subject::ResetSlowest => self.observer.slow.reset_slowest(),
             Subject::Counters | Subject::Tally => {
                 self.counters().since(&self.observer.counted_before).write(out);
-                self.connections.router.tally.write(subject == Subject::Tally, out);
+                self.connections.router.command_stats.write(subject == Subject::Tally, out);
             }
         }
     }
@@ -282,8 +287,8 @@ impl<O: Owner> Context<'_, O> {
                 Kind::Counted(count) => encoder.integer(count as i64),
                 Kind::Denials { count } => self.encode_denials(count, &answers, &mut encoder),
                 // A change of shared users brings its whole reply.
-                Kind::Chore if answers[0][0].is_ascii_punctuation() => encoder.raw(&answers[0]),
-                Kind::Chore => match chore::read_answer(&answers[0]) {
+                Kind::BlockingJob if answers[0][0].is_ascii_punctuation() => encoder.raw(&answers[0]),
+                Kind::BlockingJob => match blocking_job::read_answer(&answers[0]) {
                     Ok(()) => encoder.ok(),
                     Err(why) => encoder.error(format!("ERR {why}").as_bytes()),
                 },
@@ -318,20 +323,26 @@ impl<O: Owner> Context<'_, O> {
     fn info(&self, mut answers: Vec<Vec<u8>>, sections: &[Vec<u8>]) -> String {
         let key_counts =
             if info::needs_keys(sections) { keyspace::take_lines(&mut answers) } else { String::new() };
-        let (mut counters, mut tally) = (Counters::default(), Tally::default());
+        let (mut counters, mut command_stats) = (Counters::default(), CommandStats::default());
         for answer in answers {
             let (numbers, commands) = answer.split_at(Counters::COUNT * 8);
             counters.add(numbers);
-            tally.add(commands);
+            command_stats.add(commands);
         }
         let phases = CLASSES[..PHASE_COUNT].iter();
         let stalls: Vec<String> = phases
             .map(|&phase| format!("{}={}", phase.name(), self.observer.stalls.of(phase).count()))
             .collect();
         let ticks_per_micro = self.clock.ticks.per_micro();
-        let seen = Seen { counters: &counters, tally: &tally, ticks_per_micro, stalls: &stalls.join(",") };
+        let seen = Seen {
+            counters: &counters,
+            command_stats: &command_stats,
+            ticks_per_micro,
+            stalls: &stalls.join(","),
+        };
         let primary = self.cluster.upstream();
-        let cluster = self.owner.cluster_id().zip(self.owner.register().map(|register| register.level()));
+        let cluster =
+            self.owner.cluster_id().zip(self.owner.cluster_view().map(|cluster_view| cluster_view.level()));
         info::render_under(primary.as_ref(), cluster, &seen, self.settings, self.clock.now, sections)
             + &key_counts
     }

@@ -11,7 +11,7 @@ use pinion_cluster::routing::owner::Owner;
 use pinion_command::CommandError;
 use pinion_config::{Live, SENTINEL_NAME};
 use pinion_io::Mono;
-use pinion_protocol::card::Card;
+use pinion_protocol::handshake::Handshake;
 use pinion_protocol::resp::{Encoder, Request};
 use pinion_runtime::{Address, ConnId};
 
@@ -85,9 +85,9 @@ impl Contacts<'_> {
         ]
     }
 
-    fn of(&self, card: &Card) -> Option<Contact> {
-        let address = card.client_address(self.is_tls())?;
-        let name = card.client_host_name.as_ref().filter(|_| self.uses_names());
+    fn of(&self, handshake: &Handshake) -> Option<Contact> {
+        let address = handshake.client_address(self.is_tls())?;
+        let name = handshake.client_host_name.as_ref().filter(|_| self.uses_names());
         Some([name.map_or_else(|| address.ip().to_string(), ToString::to_string), address.port().to_string()])
     }
 }
@@ -125,8 +125,10 @@ impl<O: Owner> Context<'_, O> {
             return Err(REDIRECTS);
         }
         self.cluster.peering.iter().for_each(|it| it.leaders.has_sentinel_clients.store(true, Relaxed));
-        let cards = self.cluster.peering.iter().flat_map(|peering| peering.cards());
-        let others = Vec::from_iter(cards.filter_map(|card| Some((card.node, contacts.of(card)?))));
+        let handshakes = self.cluster.peering.iter().flat_map(|peering| peering.handshakes());
+        let others = Vec::from_iter(
+            handshakes.filter_map(|handshake| Some((handshake.node, contacts.of(handshake)?))),
+        );
         let master = |encoder: &mut Encoder<'_>| {
             let fields = [
                 ["name", contacts.service()],
@@ -200,13 +202,14 @@ impl<O: Owner> Context<'_, O> {
         if lost.is_empty() || self.cluster.redirects() || !self.can_serve() {
             return;
         }
-        let card = peering.cards().find(|card| lost.contains(&card.node));
+        let handshake = peering.handshakes().find(|handshake| lost.contains(&handshake.node));
         self.connections.publish_each(b"+switch-master", |connection| {
             let contacts =
                 Contacts { live: self.live, settings: self.settings, local: connection.session.local };
             // A removed member has no address any more.
-            let old =
-                card.and_then(|card| contacts.of(card)).map_or("0.0.0.0 0".to_owned(), |it| it.join(" "));
+            let old = handshake
+                .and_then(|handshake| contacts.of(handshake))
+                .map_or("0.0.0.0 0".to_owned(), |it| it.join(" "));
             Some(format!("{} {old} {}", contacts.service(), contacts.own().join(" ")))
         });
     }

@@ -11,7 +11,7 @@ use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::{DEFAULT, Hash, User, Users, shared};
 use pinion_command::{CommandError, CommandId};
 use pinion_io::{Mono, planted};
-use pinion_mesh::chore::{self, Chore};
+use pinion_mesh::blocking_job::{self, BlockingJob};
 use pinion_protocol::resp::{Encoder, Protocol, Request};
 use pinion_runtime::ConnId;
 use pinion_state::catalog::accounts::{
@@ -176,7 +176,7 @@ impl SharedUsers {
     pub fn take_files(&mut self, ticket: u32, answer: &[u8]) -> bool {
         let is_it = |it: &Pending| it.gathering == ticket && matches!(it.stage, Stage::Reading);
         let Some(at) = self.pending.iter().position(is_it) else { return false };
-        let is_read = chore::read_answer(answer).is_ok();
+        let is_read = blocking_job::read_answer(answer).is_ok();
         if is_read {
             self.pending[at].stage = Stage::Queued;
         } else {
@@ -186,7 +186,7 @@ impl SharedUsers {
     }
 }
 
-/// The answer of [`Report::Chore`] that is a whole reply.
+/// The answer of [`Report::BlockingJob`] that is a whole reply.
 fn reply(encode: impl FnOnce(&mut Encoder<'_>)) -> Vec<u8> {
     let mut reply = Vec::new();
     encode(&mut Encoder::new(&mut reply, Protocol::Resp2));
@@ -200,7 +200,7 @@ fn error(text: &[u8]) -> Option<Vec<u8>> {
 impl<O: Owner> Context<'_, O> {
     /// Whether changes of users go through the cluster.
     pub(super) fn are_users_shared(&self) -> bool {
-        self.owner.register().is_some_and(|register| register.accounts.are_shared())
+        self.owner.cluster_view().is_some_and(|cluster_view| cluster_view.accounts.are_shared())
     }
 
     /// Queues a change. Later commands of the connection wait for its reply.
@@ -216,10 +216,10 @@ impl<O: Owner> Context<'_, O> {
         self.hold_later_commands(conn);
         let Some(connection) = self.connections.router.conns.get(conn) else { return };
         let caller = Caller { user: connection.session.client.identity.user().clone(), command };
-        let gathering = self.connections.gather(conn, command, Shape::Cores(Report::Chore), 1);
+        let gathering = self.connections.gather(conn, command, Shape::Cores(Report::BlockingJob), 1);
         let mut stage = Stage::Queued;
         if matches!(change, Change::Load) {
-            self.state.chores.push((gathering, Chore::LoadUsers));
+            self.state.blocking_jobs.push((gathering, BlockingJob::LoadUsers));
             stage = Stage::Reading;
         }
         let deadline = self.clock.now.mono.plus_millis(self.live.request_timeout_ms + ACCOUNT_LEASE_MS);
@@ -228,13 +228,13 @@ impl<O: Owner> Context<'_, O> {
 
     /// PINION USERS [SHARE]
     pub fn users_command(&mut self, conn: ConnId, command: CommandId, request: &Request<'_>) {
-        let Some(register) = self.owner.register().cloned() else {
+        let Some(cluster_view) = self.owner.cluster_view().cloned() else {
             return self.connections.refuse(conn, &LEVEL_TOO_LOW);
         };
         if request.len() == 2 {
             let version = self.access.users.shared_version();
             let digest =
-                shared::digest(&shared::first_accounts(&self.access.users, &register.accounts.files()));
+                shared::digest(&shared::first_accounts(&self.access.users, &cluster_view.accounts.files()));
             self.connections.answer(conn, |encoder| {
                 encoder.map(2);
                 encoder.bulk(b"shared-version");
@@ -245,7 +245,7 @@ impl<O: Owner> Context<'_, O> {
         } else if request.len() > 3 || !request.arg(2).eq_ignore_ascii_case(b"share") {
             self.connections
                 .refuse(conn, &CommandError::Text("ERR PINION USERS takes SHARE, or no argument"));
-        } else if register.level() < Level::ACCOUNTS {
+        } else if cluster_view.level() < Level::ACCOUNTS {
             self.connections.refuse(conn, &LEVEL_TOO_LOW);
         } else {
             self.change_shared_users(conn, command, Change::Share);
@@ -255,18 +255,20 @@ impl<O: Owner> Context<'_, O> {
     /// On core 0: puts new accounts in force, and proposes the first ones of a new cluster.
     #[inline(never)]
     pub fn install_shared_users(&mut self, ticket: u64) {
-        let (Some(register), now) = (self.owner.register().cloned(), self.clock.now.mono) else { return };
+        let (Some(cluster_view), now) = (self.owner.cluster_view().cloned(), self.clock.now.mono) else {
+            return;
+        };
         let Some(groups) = self.owner.local() else { return };
-        if let Some(accounts) = register.accounts.get() {
-            let has_lease = now < register.accounts.lease_end();
-            let files = register.accounts.take_files();
+        if let Some(accounts) = cluster_view.accounts.get() {
+            let has_lease = now < cluster_view.accounts.lease_end();
+            let files = cluster_view.accounts.take_files();
             let installed = |users: &Users| Ok::<_, ()>(shared::install(users, &accounts, &files, has_lease));
             self.access.users.published().update(installed).expect("it cannot fail");
             groups.note_accounts_installed(accounts.version);
             self.refresh_users();
-        } else if register.level() >= Level::ACCOUNTS && self.state.shared_users.next_proposal <= now {
+        } else if cluster_view.level() >= Level::ACCOUNTS && self.state.shared_users.next_proposal <= now {
             self.state.shared_users.next_proposal = now.plus_millis(EDIT_RETRY_MS);
-            let changes = shared::first_accounts(&self.access.users, &register.accounts.files());
+            let changes = shared::first_accounts(&self.access.users, &cluster_view.accounts.files());
             groups.edit_accounts(Edit { ticket: Some(ticket), changes, ..Edit::default() });
         }
     }
@@ -293,8 +295,8 @@ impl<O: Owner> Context<'_, O> {
 
     /// Returns the reply, once there is one.
     fn advance_change(&mut self, pending: &mut Pending, may_send: &mut bool, ticket: u64) -> Option<Vec<u8>> {
-        let (register, now) = (self.owner.register()?.clone(), self.clock.now.mono);
-        let accounts = register.accounts.get().unwrap_or_default();
+        let (cluster_view, now) = (self.owner.cluster_view()?.clone(), self.clock.now.mono);
+        let accounts = cluster_view.accounts.get().unwrap_or_default();
         match &mut pending.stage {
             Stage::Queued if *may_send => {
                 let users = self.access.users.published().newest();
@@ -302,7 +304,7 @@ impl<O: Owner> Context<'_, O> {
                 // Without a lease, the node may have old users, and probably cannot reach the leader.
                 if !has_base
                     || users.shared_version() != accounts.version
-                    || register.accounts.lease_end() <= now
+                    || cluster_view.accounts.lease_end() <= now
                 {
                     return None;
                 }
@@ -311,8 +313,12 @@ impl<O: Owner> Context<'_, O> {
                 {
                     return error(REVOKED.as_bytes());
                 }
-                match pending.change.edit(&accounts, &users, &register.accounts.files(), self.settings.node.0)
-                {
+                match pending.change.edit(
+                    &accounts,
+                    &users,
+                    &cluster_view.accounts.files(),
+                    self.settings.node.0,
+                ) {
                     Ok(edit) => pending.stage = Stage::Sent(Edit { ticket: Some(ticket), ..edit }, now),
                     Err(text) => return error(&text),
                 }
@@ -329,7 +335,7 @@ impl<O: Owner> Context<'_, O> {
                 Outcome::Lost => pending.stage = Stage::Queued,
                 Outcome::Unknown => return error(IN_DOUBT.as_bytes()),
             },
-            &mut Stage::Applied(version, count) if register.accounts.is_settled(version, now) => {
+            &mut Stage::Applied(version, count) if cluster_view.accounts.is_settled(version, now) => {
                 // The next command of the client may run in this turn.
                 self.refresh_users();
                 let is_counted = matches!(pending.change, Change::Delete(_));

@@ -3,9 +3,9 @@
 use pinion_cluster::exchange::message::Subject;
 use pinion_cluster::routing::owner::Owner;
 use pinion_command::{CommandId, LatencyAsk};
+use pinion_metrics::command_stats::{CommandStats, Row};
 use pinion_metrics::counters::Counters;
 use pinion_metrics::spikes::{self, Event, History};
-use pinion_metrics::tally::{Row, Tally};
 use pinion_protocol::resp::{Encoder, Request};
 use pinion_runtime::ConnId;
 
@@ -104,14 +104,16 @@ fn encode_histograms(
     ticks_per_micro: u64,
     encoder: &mut Encoder<'_>,
 ) {
-    let mut tally = Tally::default();
-    answers.iter().for_each(|answer| tally.add(&answer[Counters::COUNT * 8..]));
+    let mut command_stats = CommandStats::default();
+    answers.iter().for_each(|answer| command_stats.add(&answer[Counters::COUNT * 8..]));
     let asked = |name: &str| {
         let is = |name: &str| words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
         words.is_empty() || is(name) || name.split_once('|').is_some_and(|(container, _)| is(container))
     };
-    let rows: Vec<_> =
-        tally.rows().filter(|(label, row)| !row.histogram().is_empty() && asked(label.name())).collect();
+    let rows: Vec<_> = command_stats
+        .rows()
+        .filter(|(label, row)| !row.histogram().is_empty() && asked(label.name()))
+        .collect();
     encoder.map(rows.len());
     for (label, row) in rows {
         encoder.bulk(label.name().as_bytes());

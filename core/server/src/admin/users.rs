@@ -4,7 +4,7 @@ use pinion_cluster::exchange::message::{self, Subject};
 use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::{self, Denial, Reason, answer, encode_denials, merged, read_denials};
 use pinion_command::{AclAsk, CommandError, CommandId};
-use pinion_mesh::chore::Chore;
+use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::resp::{Encoder, Request, parse_i64};
 use pinion_runtime::{ConnId, Outbox};
 
@@ -28,11 +28,11 @@ impl<O: Owner> Context<'_, O> {
             }
             AclAsk::Load => {
                 self.hold_later_commands(conn);
-                self.chore(conn, command, Chore::LoadUsers);
+                self.blocking_job(conn, command, BlockingJob::LoadUsers);
                 Ok(())
             }
             AclAsk::Save => {
-                self.chore(conn, command, Chore::SaveUsers);
+                self.blocking_job(conn, command, BlockingJob::SaveUsers);
                 Ok(())
             }
             _ => self.tell_users(conn, ask, &request),

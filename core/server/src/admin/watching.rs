@@ -30,7 +30,7 @@ pub fn sample(core: CoreId, router: &ReplyRouter, observer: &Observer, now: Mono
         input_bytes: router.counters.input_bytes,
         output_bytes: router.counters.output_bytes,
         syncing: observer.oldest_sync_ticks(),
-        series: observer.series(&router.tally),
+        series: observer.series(&router.command_stats),
         untaken: untaken(&router.conns, now),
     }
 }

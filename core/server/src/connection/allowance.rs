@@ -7,14 +7,14 @@
 //! Invariant: the connections of all cores hold at most the budget plus one overdraft.
 
 use pinion_runtime::ConnId;
-use pinion_runtime::budget::ledger::{Lease, Loan, OVERDRAFT_BYTES_MAX};
+use pinion_runtime::budget::memory_budget::{Loan, OVERDRAFT_BYTES_MAX, Reservation};
 
 /// The overdraft is lent in steps of this size, so that a growing reply rarely asks for more.
 const STEP_BYTES: usize = 1 << 20;
 
 /// A reservation, and the overdraft if a connection of this core holds it.
 pub struct Allowance {
-    lease: Lease,
+    lease: Reservation,
     borrower: Option<(ConnId, Loan)>,
     /// The bytes that do not count against the lease.
     lent_bytes: usize,
@@ -23,11 +23,11 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    pub const fn new(lease: Lease) -> Self {
+    pub const fn new(lease: Reservation) -> Self {
         Self { covered_bytes: lease.bytes(), lease, borrower: None, lent_bytes: 0 }
     }
 
-    pub const fn lease(&self) -> &Lease {
+    pub const fn lease(&self) -> &Reservation {
         &self.lease
     }
 

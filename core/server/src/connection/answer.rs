@@ -1,6 +1,6 @@
 //! Reserves the position of a reply, and answers commands that need no group.
 
-use pinion_cluster::waiter::{Place, Waiter};
+use pinion_cluster::waiter::{SequenceNumber, Waiter};
 use pinion_command::transaction::Transaction;
 use pinion_command::{CommandError, CommandId};
 use pinion_metrics::stages::Stage;
@@ -40,7 +40,7 @@ impl Connections {
     }
 
     /// A place in the order of a connection's replies.
-    pub fn place(&mut self, conn: ConnId) -> Place {
+    pub fn place(&mut self, conn: ConnId) -> SequenceNumber {
         let connection = self.router.conns.get_mut(conn).expect("a command comes from a connection");
         connection.ring.take_place(connection.arrivals.ticks())
     }
@@ -75,7 +75,7 @@ impl Connections {
     /// Records when the commands of that flight were parsed.
     pub fn mark_own_flight_parsed(&mut self, ticks: u64) {
         if let Some(flight) = self.own_flight {
-            self.router.flights.get_mut(flight).trail.mark(Stage::Parse, ticks);
+            self.router.flights.get_mut(flight).timing.mark(Stage::Parse, ticks);
         }
     }
 

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::transaction::Transaction;
 use pinion_command::{Action, ClientAsk, CommandError, CommandId, Kind, Label, TransactionAsk};
 use pinion_io::Mono;
@@ -148,7 +148,7 @@ impl Connections {
         self.await_end(conn, place, Some(until), true);
     }
 
-    fn await_end(&mut self, conn: ConnId, place: Place, until: Option<Mono>, asleep: bool) {
+    fn await_end(&mut self, conn: ConnId, place: SequenceNumber, until: Option<Mono>, asleep: bool) {
         self.halt(conn, Halt::Awaits { place, until, asleep });
         self.blocked.awaiting.extend(until.map(|until| (until, conn)));
     }

@@ -36,8 +36,8 @@ pub(crate) mod takes;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_cluster::exchange::depart::After;
-use pinion_cluster::waiter::Place;
+use pinion_cluster::exchange::outbound::After;
+use pinion_cluster::waiter::SequenceNumber;
 
 pub use arrivals::Arrivals;
 use pinion_command::transaction::Transaction;
@@ -107,7 +107,7 @@ pub enum Halt {
     /// It is in WAIT, or in DEBUG SLEEP.
     Awaits {
         /// The place of the reply.
-        place: Place,
+        place: SequenceNumber,
         /// When it is answered at the latest; `None`: never by itself.
         until: Option<Mono>,
         /// Whether it only sleeps.

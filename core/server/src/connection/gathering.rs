@@ -10,14 +10,14 @@ use pinion_command::{CommandId, Verdict, encode};
 use pinion_io::Mono;
 use pinion_protocol::resp::{Encoder, Protocol};
 use pinion_runtime::ConnId;
-use pinion_shard::register::Register;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_state::limits::{PAGE_BYTES_MAX, READ_BYTES_MAX};
 use pinion_state::members::Level;
 use pinion_state::operation::OperationBuf;
 use pinion_state::{Read, Reply, ReplyError, ScanPosition, Slot, TypeFilter};
 
 pub use super::report::Report;
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 
 use crate::connection::router::Committed;
 
@@ -67,7 +67,7 @@ pub enum Shape {
 #[derive(Debug)]
 pub(crate) struct SplitRead {
     /// Shows the level in force before any reply arrives that a transaction has affected.
-    pub register: Arc<Register>,
+    pub cluster_view: Arc<ClusterView>,
     pub database: u8,
     pub operation: OperationBuf,
 }
@@ -172,7 +172,7 @@ pub struct Gathering {
     /// Whose reply it is.
     pub conn: ConnId,
     /// Its place.
-    pub place: Place,
+    pub place: SequenceNumber,
     /// Lets a SCAN go on with the next group.
     pub(crate) query: Option<ScanQuery>,
     pub(crate) split_read: Option<Box<SplitRead>>,
@@ -209,7 +209,7 @@ impl Gathering {
     #[must_use]
     pub fn new(
         conn: ConnId,
-        place: Place,
+        place: SequenceNumber,
         command: CommandId,
         protocol: Protocol,
         shape: Shape,
@@ -282,7 +282,7 @@ impl Gathering {
 
     /// Takes a split read and the recipient of its reply, if transactions have begun meanwhile.
     pub(crate) fn take_outdated_read(&mut self) -> Option<(Waiter, SplitRead)> {
-        let read = self.split_read.take_if(|read| read.register.level() >= Level::OPERATIONS)?;
+        let read = self.split_read.take_if(|read| read.cluster_view.level() >= Level::OPERATIONS)?;
         Some((Waiter::Conn { conn: self.conn, place: self.place, command: self.command }, *read))
     }
 
@@ -552,7 +552,14 @@ mod tests {
 
     fn gathering(shape: Shape, parts: u32) -> Gathering {
         let command = lookup(b"get").expect("it is in the table");
-        Gathering::new(ConnId { slot: 0, generation: 0 }, Place(0), command, Protocol::Resp2, shape, parts)
+        Gathering::new(
+            ConnId { slot: 0, generation: 0 },
+            SequenceNumber(0),
+            command,
+            Protocol::Resp2,
+            shape,
+            parts,
+        )
     }
 
     fn text(gathering: &Gathering) -> String {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use pinion_io::{Mono, planted};
 use pinion_protocol::resp::{Arguments, Limits, Next, Request};
 use pinion_runtime::ConnId;
-use pinion_runtime::budget::ledger::Budgets;
+use pinion_runtime::budget::memory_budget::Budgets;
 
 use super::Connections;
 use super::allowance::Allowance;

@@ -4,7 +4,7 @@
 //! several pages from each group. Later commands of its connection wait until it is answered, so
 //! that no page sees their writes or their choice of database.
 
-use pinion_cluster::exchange::depart::After;
+use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::{CommandError, CommandId};
 use pinion_runtime::ConnId;

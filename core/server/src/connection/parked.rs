@@ -25,7 +25,7 @@ use pinion_state::{Identity, Reply, ReplyError, Role};
 use spread::Spread;
 pub use spread::{DueAttempt, Probed};
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 
 use super::conn::{Halt, Phase};
 use super::{Connections, Sender};
@@ -74,7 +74,7 @@ pub enum Outcome {
 struct Client {
     blocking: Blocking,
     command: CommandId,
-    place: Place,
+    place: SequenceNumber,
     route: Route,
     database: u8,
     ticket: u64,

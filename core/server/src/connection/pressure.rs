@@ -8,7 +8,7 @@
 //! The core learns only of completed sends. So the host decides whether a client has read since its last probe.
 
 use pinion_io::{Mono, planted};
-use pinion_runtime::budget::ledger::{Pressure, Urgency};
+use pinion_runtime::budget::memory_budget::{Pressure, Urgency};
 use pinion_runtime::{ConnId, Outbox};
 
 use super::Connections;

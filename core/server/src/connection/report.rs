@@ -37,7 +37,7 @@ pub enum Report {
         count: usize,
     },
     /// Something that was carried out beside the cores.
-    Chore,
+    BlockingJob,
     /// MEMORY STATS.
     MemoryStats,
     /// MEMORY DOCTOR.

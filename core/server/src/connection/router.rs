@@ -28,13 +28,13 @@ pub(crate) use feed::Committed;
 use feed::Feed;
 use pinion_cluster::exchange::Responder;
 use pinion_cluster::exchange::flight::Flights;
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::{CommandId, encode};
+use pinion_metrics::command_stats::CommandStats;
 use pinion_metrics::counters::Counters;
-use pinion_metrics::tally::Tally;
 use pinion_protocol::resp::Encoder;
-use pinion_runtime::budget::ledger::{Budgets, Transit, Urgency};
+use pinion_runtime::budget::memory_budget::{Budgets, Transit, Urgency};
 use pinion_runtime::outbox::LARGE_BUFFERS_MAX;
 use pinion_runtime::{ConnId, Outbox};
 use pinion_shard::Copies;
@@ -143,7 +143,7 @@ pub struct ReplyRouter {
     /// What was counted.
     pub counters: Counters,
     /// The same by command.
-    pub tally: Tally,
+    pub command_stats: CommandStats,
     open: Option<Open>,
     scratch: Vec<u8>,
     passed: Vec<Left>,
@@ -208,7 +208,7 @@ impl ReplyRouter {
             displaced: Displacements::default(),
             streamed: streamed::StreamedReplies::default(),
             counters: Counters::default(),
-            tally: Tally::default(),
+            command_stats: CommandStats::default(),
             open: None,
             scratch: Vec::new(),
             passed: Vec::new(),
@@ -553,7 +553,7 @@ impl ReplyRouter {
     fn fill(
         &mut self,
         conn: ConnId,
-        place: Place,
+        place: SequenceNumber,
         command: CommandId,
         flight: u32,
         value_bytes: usize,
@@ -584,7 +584,7 @@ impl ReplyRouter {
     fn fill_counted(
         &mut self,
         conn: ConnId,
-        place: Place,
+        place: SequenceNumber,
         flight: u32,
         encode_reply: impl FnOnce(&mut Encoder<'_>),
     ) {
@@ -592,7 +592,8 @@ impl ReplyRouter {
         let Some(connection) = connection else { return self.flights.release(flight) };
         let protocol = connection.protocol();
         let before = connection.out.len() + connection.ring.early_bytes();
-        let Self { passed: left, counters, tally, buffers, large_buffers, is_script_reply, .. } = self;
+        let Self { passed: left, counters, command_stats, buffers, large_buffers, is_script_reply, .. } =
+            self;
         if connection.out.capacity() == 0 {
             let large = large_buffers.pop_if(|_| connection.ring.awaited_bytes() >= LONG_BYTES);
             connection.out = large.or_else(|| buffers.pop()).unwrap_or_else(Outbox::fresh_buffer);
@@ -608,7 +609,7 @@ impl ReplyRouter {
                 newest_bytes = out.len() - at;
                 if let Some((b'-', text)) = out[at..].split_first() {
                     counters.errors += 1;
-                    tally.error(text);
+                    command_stats.error(text);
                     // A script can raise any text. Its commands can only be refused for lack of space.
                     is_outage =
                         order::is_outage(text) && (!*is_script_reply || text.starts_with(b"NOSPACE "));
@@ -683,7 +684,7 @@ impl ReplyRouter {
     pub fn answer_place(
         &mut self,
         conn: ConnId,
-        place: Place,
+        place: SequenceNumber,
         flight: u32,
         encode_reply: impl FnOnce(&mut Encoder<'_>),
     ) {

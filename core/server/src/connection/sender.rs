@@ -5,7 +5,7 @@
 //! for the batch that holds the connection's last write.
 
 use pinion_cluster::exchange::Exchange;
-use pinion_cluster::exchange::depart::After;
+use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::routing::Cluster;
 use pinion_cluster::routing::route::Route;
 use pinion_cluster::waiter::Waiter;

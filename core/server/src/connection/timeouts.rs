@@ -18,7 +18,7 @@ use std::collections::BinaryHeap;
 use pinion_config::ClientRules;
 use pinion_io::Mono;
 use pinion_runtime::ConnId;
-use pinion_runtime::budget::ledger::Urgency;
+use pinion_runtime::budget::memory_budget::Urgency;
 
 use super::Connections;
 use super::conn::{Connection, Monitoring, Phase, UNSENT_BYTES_MAX};

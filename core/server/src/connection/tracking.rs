@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::transaction::Transaction;
 use pinion_command::{Action, CommandId, Label, Tracking, TransactionAsk, key_uses, lookup};
 use pinion_protocol::bus::{Item, Items};
@@ -39,10 +39,10 @@ const EVICTIONS_MAX: usize = 4_096;
 struct Tracker {
     /// Invalidations that wait until the replies before a place have left. Each holds
     /// [`Item::Key`]s, or nothing for a flush.
-    held: VecDeque<(Place, Vec<u8>)>,
+    held: VecDeque<(SequenceNumber, Vec<u8>)>,
     held_bytes: usize,
     /// The place of the last command to which CLIENT CACHING applies.
-    caching_until: Option<Place>,
+    caching_until: Option<SequenceNumber>,
     /// Whether the client may have cached anything since the last flush.
     may_cache: bool,
     /// Whether the keys that the scripts of its current command read are tracked.
@@ -248,7 +248,7 @@ impl Connections {
             (tracking.is_caching_given, tracker.caching_until) = (false, None);
         }
         if command.is("client") && transaction.is_none() {
-            tracker.caching_until = Some(Place(place.0.wrapping_add(1)));
+            tracker.caching_until = Some(SequenceNumber(place.0.wrapping_add(1)));
         }
         let mut remembers = tracking.remembers_reads();
         match (transaction.map(Transaction::requests), action) {

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use pinion_cluster::exchange::depart::After;
+use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::waiter::Waiter;
 use pinion_io::Mono;
 use pinion_runtime::ConnId;

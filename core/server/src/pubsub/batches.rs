@@ -99,7 +99,7 @@ pub(super) enum Origin {
         queries: u32,
     },
     /// A core of another node, and its ticket.
-    Guest(CoreId, u64),
+    RemoteRequester(CoreId, u64),
     /// A script that counts receivers. `is_partial` says that some may be missing.
     Script {
         answer: Answer<u64>,
@@ -217,7 +217,7 @@ impl Context<'_> {
     ) {
         peers.retain(|place| !self.bus.peers.late.contains(place));
         let (is_foreign, deadline) =
-            (matches!(origin, Origin::Guest(..)), self.clock.now.mono.plus_millis(PEER_MILLIS_MAX));
+            (matches!(origin, Origin::RemoteRequester(..)), self.clock.now.mono.plus_millis(PEER_MILLIS_MAX));
         let has_subscribers = !self.connections.subscriptions.is_empty();
         let cores = siblings + usize::from(has_subscribers);
         self.await_results(ticket, Pending { origin, results, cores, peers, deadline });
@@ -227,7 +227,13 @@ impl Context<'_> {
     }
 
     /// Passes the batch of another node to the cores of this one.
-    pub(super) fn relay(&mut self, guest: CoreId, its_ticket: u64, queries: Items<'_>, outbox: &mut Outbox) {
+    pub(super) fn relay(
+        &mut self,
+        remote_requester: CoreId,
+        its_ticket: u64,
+        queries: Items<'_>,
+        outbox: &mut Outbox,
+    ) {
         let ticket = if its_ticket == 0 { 0 } else { self.bus.next_ticket() };
         let ask = Packet::Ask { ticket, is_foreign: true, queries };
         let results = self.survey(queries, true);
@@ -235,7 +241,7 @@ impl Context<'_> {
         if ticket == 0 {
             return self.evaluate(queries, true, results, Recipient::Nobody, outbox);
         }
-        let origin = Origin::Guest(guest, its_ticket);
+        let origin = Origin::RemoteRequester(remote_requester, its_ticket);
         self.collect((ticket, origin), (queries, results), (siblings, LinkSet::new()), outbox);
     }
 
@@ -294,8 +300,11 @@ impl Context<'_> {
         }
         let Pending { origin, results, .. } = pending;
         match origin {
-            Origin::Guest(guest, ticket) => {
-                self.send_to_guest(guest, Packet::Answer { ticket, results: Items(&results.encode()) });
+            Origin::RemoteRequester(remote_requester, ticket) => {
+                self.send_to_remote_requester(
+                    remote_requester,
+                    Packet::Answer { ticket, results: Items(&results.encode()) },
+                );
             }
             Origin::Script { answer, is_partial } => answer.give(results.count(0).max(is_partial.into())),
             Origin::Clients { waiters, bytes, queries } => {

@@ -59,11 +59,14 @@ impl Context<'_> {
     }
 
     /// Starts or ends the changes for a core of another node.
-    pub(super) fn track_for(&mut self, guest: CoreId, is_on: bool, flush: bool) {
-        self.links().into_iter().for_each(|links| links.set_tracking(guest, is_on));
+    pub(super) fn track_for(&mut self, remote_requester: CoreId, is_on: bool, flush: bool) {
+        self.links().into_iter().for_each(|links| links.set_tracking(remote_requester, is_on));
         self.follow_listeners();
         if flush {
-            self.send_to_guest(guest, Packet::Changes { receiver: guest.0, changes: Items(&flush_item()) });
+            self.send_to_remote_requester(
+                remote_requester,
+                Packet::Changes { receiver: remote_requester.0, changes: Items(&flush_item()) },
+            );
         }
     }
 
@@ -99,8 +102,11 @@ impl Context<'_> {
     /// Passes the changes of this node to the other nodes that have asked this core for them.
     fn relay_changes(&mut self, changes: Items<'_>) {
         let Some(links) = self.links().filter(|_| !changes.0.is_empty()) else { return };
-        for guest in links.tracking_guests().collect::<Vec<_>>() {
-            self.send_to_guest(guest, Packet::Changes { receiver: guest.0, changes });
+        for remote_requester in links.tracking_remote_requesters().collect::<Vec<_>>() {
+            self.send_to_remote_requester(
+                remote_requester,
+                Packet::Changes { receiver: remote_requester.0, changes },
+            );
         }
     }
 

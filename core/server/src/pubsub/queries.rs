@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::{Grid, PubSubAsk, Tracking};
 use pinion_metrics::stages::Stage;
 use pinion_protocol::bus::{Item, Space};
@@ -56,11 +56,11 @@ impl Form {
 
 /// A command that waits for the results of a batch.
 pub(super) enum Waiter {
-    Command(ConnId, Place, Form),
+    Command(ConnId, SequenceNumber, Form),
     /// CLIENT TRACKING ON, with the query that looks for the target of its redirect.
-    Tracking(ConnId, Place, u32, Box<Tracking>),
+    Tracking(ConnId, SequenceNumber, u32, Box<Tracking>),
     /// PINION KEYVIZ with ALL, its query, and the number of members.
-    Load(ConnId, Place, u32, u64),
+    Load(ConnId, SequenceNumber, u32, u64),
     /// A command of a script or MULTI block, with its index there.
     Deferred(Rc<Block>, usize, Form),
 }
@@ -161,7 +161,7 @@ impl Context<'_> {
     }
 
     /// Takes the place of a reply for which the connection's next command waits.
-    fn fence(&mut self, conn: ConnId) -> Place {
+    fn fence(&mut self, conn: ConnId) -> SequenceNumber {
         let place = self.connections.place(conn);
         self.connections.router.conns.get_mut(conn).expect("it has a place").fence = Some(Fence::default());
         place

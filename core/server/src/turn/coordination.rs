@@ -1,7 +1,7 @@
 //! Passes commands with keys in several groups to the coordinator, and connects it to the exchange.
 
 use pinion_cluster::coordinator::{Finished, Job, Position, Rules};
-use pinion_cluster::exchange::depart::After;
+use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::transaction::Transaction;
@@ -62,9 +62,9 @@ impl<O: Owner> Core<O> {
         let gathering = self.sender().split(conn, command, keyed);
         // Only a member keeps the later writes of a connection back until its reads are answered.
         let may_repeat = !keyed.kind.writes() && self.cluster.peering.is_some();
-        if let Some(register) = self.owner.register().filter(|_| may_repeat).cloned() {
+        if let Some(cluster_view) = self.owner.cluster_view().filter(|_| may_repeat).cloned() {
             let (database, operation) = (self.databases(conn).selected, keyed.operation());
-            let read = Box::new(SplitRead { register, database, operation });
+            let read = Box::new(SplitRead { cluster_view, database, operation });
             self.connections.router.gatherings.get_mut(gathering).split_read = Some(read);
         }
     }

@@ -218,7 +218,7 @@ impl<O: Owner> Core<O> {
 
     /// The feature level that is known to be in force.
     pub(super) fn level(&self) -> Level {
-        self.owner.register().map_or(Level(0), |register| register.level())
+        self.owner.cluster_view().map_or(Level(0), |cluster_view| cluster_view.level())
     }
 
     /// Whether feature level 1 is known to be in force.
@@ -494,7 +494,7 @@ impl<O: Owner> Core<O> {
                 return self.coordinate(conn, command, |core| Job::of_resources(&core.coordinator.link));
             }
             Action::Records(operation) => return self.records(conn, command, operation),
-            Action::Chore(chore) => self.admin().chore(conn, command, chore),
+            Action::BlockingJob(blocking_job) => self.admin().blocking_job(conn, command, blocking_job),
         }
         Flow::Next
     }

@@ -2,7 +2,7 @@
 
 use pinion_cluster::exchange::message::Message;
 use pinion_cluster::routing::owner::Owner;
-use pinion_mesh::chore;
+use pinion_mesh::blocking_job;
 use pinion_protocol::bus::Packet;
 use pinion_runtime::{Event, Inbox, Outbox, ReceiveEnd};
 use pinion_shard::consensus::peer::Frame;
@@ -89,7 +89,7 @@ impl<O: Owner> Core<O> {
                     self.observer.note_unsent(nanos, &self.clock);
                 }
             }
-            Event::Reached { .. } | Event::GuestCame { .. } => {
+            Event::Reached { .. } | Event::RemoteRequesterCame { .. } => {
                 unreachable!("a standalone node has no connections to other nodes")
             }
             Event::HandshakeFailed => connections.router.counters.handshakes_failed += 1,
@@ -103,8 +103,8 @@ impl<O: Owner> Core<O> {
                 connections.break_off(conn);
             }
             Event::Closed { conn } => connections.forget(conn),
-            Event::ChoreDone { ticket: chore::NOBODY, .. } => {}
-            Event::ChoreDone { ticket, chunk } => {
+            Event::BlockingJobDone { ticket: blocking_job::NOBODY, .. } => {}
+            Event::BlockingJobDone { ticket, chunk } => {
                 if !self.admin.shared_users.take_files(ticket, inbox.bytes(chunk)) {
                     connections.router.deliver_answer(ticket, 0, inbox.bytes(chunk));
                 }
@@ -127,8 +127,12 @@ impl<O: Owner> Core<O> {
                     self.report_arrivals();
                 }
             }
-            Message::RequestsOf(guest, items) => self.exchange().execute_or_postpone(guest, items),
-            Message::RepliesTo(guest, items) => self.exchange().reply_to_remote(guest, items),
+            Message::RequestsOf(remote_requester, items) => {
+                self.exchange().execute_or_postpone(remote_requester, items)
+            }
+            Message::RepliesTo(remote_requester, items) => {
+                self.exchange().reply_to_remote(remote_requester, items)
+            }
             Message::Frame(bytes) => {
                 let frame =
                     Frame::read(&bytes::Bytes::copy_from_slice(bytes)).expect("a sibling core has read it");

@@ -33,9 +33,9 @@ impl<O: Owner> Core<O> {
                 }
                 figures.whole = self.observer.stages.whole_distribution(per_micro);
                 let steps = self.observer.transactions.each_ref();
-                figures.transaction_steps = steps.map(|step| Distribution::of_spread(step, per_micro));
+                figures.transaction_steps = steps.map(|step| Distribution::of_histogram(step, per_micro));
                 let waits = self.observer.socket_waits.each_ref();
-                figures.socket_waits = waits.map(|wait| Distribution::of_spread(wait, per_micro));
+                figures.socket_waits = waits.map(|wait| Distribution::of_histogram(wait, per_micro));
                 *draw = Draw::Commands(0);
                 return false;
             }
@@ -44,7 +44,7 @@ impl<O: Owner> Core<O> {
         let mut rows = self
             .connections
             .router
-            .tally
+            .command_stats
             .rows()
             .filter(|(label, _)| label.place().is_some_and(|place| place >= from));
         figures.commands.extend(rows.by_ref().take(COMMANDS_A_TURN).map(|(label, row)| CommandFigures {
@@ -60,8 +60,13 @@ impl<O: Owner> Core<O> {
         }
         figures.stopping = self.shutdown.has_begun();
         figures.counters = self.counters();
-        figures.codes =
-            self.connections.router.tally.codes().map(|(code, count)| (code.to_owned(), count)).collect();
+        figures.codes = self
+            .connections
+            .router
+            .command_stats
+            .codes()
+            .map(|(code, count)| (code.to_owned(), count))
+            .collect();
         figures.ranges = self.owner.loads();
         figures.replicas = self.owner.statuses(GroupId(0)..GroupId(u32::MAX));
         figures.storage = self.owner.storage();

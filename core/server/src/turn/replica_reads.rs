@@ -2,7 +2,7 @@
 //!
 //! Only a read whose keys lie in one group goes there. Every other command takes its usual way.
 
-use pinion_cluster::exchange::depart::After;
+use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::routing::owner::Owner;
 use pinion_command::transaction::Transaction;
 use pinion_command::{Action, CommandId, ReadMode, ReadsAsk, Span};

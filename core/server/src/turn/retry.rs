@@ -56,7 +56,7 @@ pub(super) fn access_of(action: &Action<'_>) -> Access {
         | Action::Clients(_)
         | Action::Report(_)
         | Action::Reads(_)
-        | Action::Chore(_) => Access::Nothing,
+        | Action::BlockingJob(_) => Access::Nothing,
         _ => Access::Writes,
     }
 }
@@ -121,8 +121,8 @@ impl<O: Owner> Core<O> {
                 .cluster
                 .peering
                 .iter()
-                .flat_map(|peering| peering.cards())
-                .all(|card| card.level >= Level::OPERATIONS.0)
+                .flat_map(|peering| peering.handshakes())
+                .all(|handshake| handshake.level >= Level::OPERATIONS.0)
     }
 
     /// Resumes the clients that wait for the feature level, if the wait is over.

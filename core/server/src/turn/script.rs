@@ -2,7 +2,7 @@
 
 use pinion_cluster::coordinator::Job;
 use pinion_cluster::routing::owner::Owner;
-use pinion_command::transaction::Step;
+use pinion_command::transaction::BlockCommand;
 use pinion_command::{CommandId, ScriptAsk, Span};
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
@@ -51,7 +51,7 @@ impl<O: Owner> Core<O> {
             self.ship_script(conn, command, core, &request);
             return Flow::Next;
         }
-        let step = Step::script(ask, &request, self.databases(conn).selected);
+        let step = BlockCommand::script(ask, &request, self.databases(conn).selected);
         if !self.refuse_job(conn, command) {
             let job = self.script_job(conn, None, &mut std::iter::once(step));
             let waiter = self.connections.take_place(conn, command);
@@ -65,7 +65,7 @@ impl<O: Owner> Core<O> {
         &mut self,
         conn: ConnId,
         watches: Option<OperationBuf>,
-        steps: &mut dyn Iterator<Item = Step>,
+        steps: &mut dyn Iterator<Item = BlockCommand>,
     ) -> Job {
         let connection = self.connections.router.conns.get(conn).expect("a command comes from a connection");
         let caller = Caller {

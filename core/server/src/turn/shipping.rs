@@ -11,7 +11,7 @@
 
 use pinion_cluster::coordinator::Position;
 use pinion_cluster::routing::owner::Owner;
-use pinion_command::transaction::Step;
+use pinion_command::transaction::BlockCommand;
 use pinion_command::{Action, CommandId, Databases, ScriptAsk, resolve};
 use pinion_io::planted;
 use pinion_protocol::resp::{OwnedRequest, Protocol, Request};
@@ -146,7 +146,7 @@ impl<O: Owner> Core<O> {
             growth_refusal: self.growth_refusal(),
             seed: self.random.u64(..),
         };
-        let step = Step::Script { ask, request: request.into(), database: selected };
+        let step = BlockCommand::Script { ask, request: request.into(), database: selected };
         self.coordinator.submit(
             pinion_script::job(
                 &self.scripts,

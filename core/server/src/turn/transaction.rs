@@ -4,7 +4,7 @@ use pinion_cluster::coordinator::{Job, Once};
 use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::acl::Denied;
-use pinion_command::transaction::{Block, Execution, ReplyPlan, Step, Transaction, lists_keys};
+use pinion_command::transaction::{Block, BlockCommand, Execution, ReplyPlan, Transaction, lists_keys};
 use pinion_command::{Action, CommandError, CommandId, Label, Local, Report, Span, TransactionAsk, lookup};
 use pinion_protocol::resp::{Encoder, Request};
 use pinion_runtime::ConnId;
@@ -277,13 +277,13 @@ impl<O: Owner> Core<O> {
                     let _ = self.admin().answer_local(conn, local, &request, &mut reply);
                 }
                 Ok((_, Action::Script(ask))) => {
-                    block.push_script(Step::script(ask, &request, databases.selected));
+                    block.push_script(BlockCommand::script(ask, &request, databases.selected));
                     continue;
                 }
                 Ok((_, action))
                     if lists_keys(&action) || (is_flush(&action) && self.cluster.has_scopes()) =>
                 {
-                    block.push_script(Step::WholeDatabase {
+                    block.push_script(BlockCommand::WholeDatabase {
                         request: (&request).into(),
                         database: databases.selected,
                     });

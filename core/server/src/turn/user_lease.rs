@@ -81,7 +81,7 @@ impl<O: Owner> Core<O> {
     /// Call it before the core looks at the users, because the lease covers only what was published before it.
     #[inline]
     pub(super) fn look_at_user_lease(&mut self, now: Mono) {
-        let end = self.owner.register().map(|register| register.accounts.lease_end());
+        let end = self.owner.cluster_view().map(|cluster_view| cluster_view.accounts.lease_end());
         let is_missing = end.is_some_and(|end| end <= now);
         if is_missing && !self.user_lease.is_missing {
             self.connections.drain_listeners();
@@ -104,10 +104,10 @@ impl<O: Owner> Core<O> {
     /// deleted. An operator can thus administer a node that has lost its majority.
     fn is_local_operator(&self, conn: ConnId) -> bool {
         let connection = self.connections.router.conns.get(conn);
-        connection.zip(self.owner.register()).is_some_and(|(connection, register)| {
+        connection.zip(self.owner.cluster_view()).is_some_and(|(connection, cluster_view)| {
             let user = connection.session.client.identity.user();
             user.name() == DEFAULT && {
-                let own = shared::own_default_user(&register.accounts.files());
+                let own = shared::own_default_user(&cluster_view.accounts.files());
                 own.is_enabled() && own.has_passwords_of(user)
             }
         })

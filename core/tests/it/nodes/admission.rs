@@ -1,19 +1,20 @@
 //! Who is let into a cluster, and when it lets clients in.
 
-use pinion_protocol::card::Card;
+use pinion_protocol::handshake::Handshake;
 use pinion_protocol::packet::{Kind, put};
 
 use super::*;
 
-/// What a node answers to somebody who says `card` of itself.
-pub fn greet(cluster: &mut Cluster, node: usize, card: &Card) -> String {
+/// What a node answers to somebody who says `handshake` of itself.
+pub fn greet(cluster: &mut Cluster, node: usize, handshake: &Handshake) -> String {
     let mut hello = Vec::new();
-    put(&mut hello, Kind::Hello, |out| out.extend(card.to_bytes()));
+    put(&mut hello, Kind::Hello, |out| out.extend(handshake.to_bytes()));
     let host = cluster.node_mut(node).expect("it runs");
-    let guest = host.let_in(0);
-    host.send(guest, &hello);
+    let remote_requester = host.let_in(0);
+    host.send(remote_requester, &hello);
     cluster.run_until(1_000, |_| false);
-    String::from_utf8_lossy(&cluster.node_mut(node).expect("it runs").take_received(guest)).into_owned()
+    String::from_utf8_lossy(&cluster.node_mut(node).expect("it runs").take_received(remote_requester))
+        .into_owned()
 }
 
 /// M8: who names another cluster, no member, or the very node that it greets is refused, and the cluster serves on. The same card with
@@ -22,14 +23,19 @@ pub fn greet(cluster: &mut Cluster, node: usize, card: &Card) -> String {
 fn strangers_are_refused_at_the_handshake() {
     let mut cluster = start(98, 1, 2);
     let (name, address) = (format!("{:032x}", 1), ([10, 0, 0, 2], 7400).into());
-    let member =
-        Card { cluster: Some(name), node: 2, address, groups: 2, ..Card::of_nobody(Vec::new(), None) };
+    let member = Handshake {
+        cluster: Some(name),
+        node: 2,
+        address,
+        groups: 2,
+        ..Handshake::of_nobody(Vec::new(), None)
+    };
     let client = cluster.connect(0, 0);
     for (stranger, why) in [
-        (Card { cluster: Some(format!("{:032x}", 2)), ..member.clone() }, "belongs to another cluster"),
-        (Card { node: 99, ..member.clone() }, "is no member"),
-        (Card { groups: 3, ..member.clone() }, "was created with different groups"),
-        (Card { node: 1, ..member.clone() }, "has the id of this node"),
+        (Handshake { cluster: Some(format!("{:032x}", 2)), ..member.clone() }, "belongs to another cluster"),
+        (Handshake { node: 99, ..member.clone() }, "is no member"),
+        (Handshake { groups: 3, ..member.clone() }, "was created with different groups"),
+        (Handshake { node: 1, ..member.clone() }, "has the id of this node"),
     ] {
         let told = greet(&mut cluster, 0, &stranger);
         assert!(told.contains(why) && !told.contains("members_version"), "{told}");

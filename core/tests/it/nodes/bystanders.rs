@@ -1,7 +1,7 @@
 //! O11: beside clients that stop reading or flood the server, other clients lose no reply and get no error.
 
 use pinion_protocol::resp::reply::Value;
-use pinion_runtime::budget::ledger::Budgets;
+use pinion_runtime::budget::memory_budget::Budgets;
 
 use super::order::{pipeline, send};
 use super::*;

@@ -56,11 +56,11 @@ fn an_oracle_that_is_cut_off_stops_before_another_begins() {
     let mut cluster = start(142, 1, 1);
     let issued = |cluster: &mut Cluster, node: usize| {
         let now = cluster.local(node, cluster.now());
-        groups(cluster, node).word().take(1, now).ok().map(|issued| issued.base)
+        groups(cluster, node).allocator().take(1, now).ok().map(|issued| issued.base)
     };
     let old = (0..3).find(|&node| issued(&mut cluster, node).is_some()).expect("one keeps the clock");
     let (others, ceiling) =
-        ([(old + 1) % 3, (old + 2) % 3], groups(&mut cluster, old).word().grant().ceiling);
+        ([(old + 1) % 3, (old + 2) % 3], groups(&mut cluster, old).allocator().grant().ceiling);
     for other in others {
         cluster.cut(old, other, MILLIS);
         cluster.cut(other, old, MILLIS);

@@ -86,7 +86,7 @@ impl Nodes {
 
     fn next_timestamp(&mut self) -> Timestamp {
         let nodes = 0..self.cluster.count();
-        nodes.map(|node| groups(&mut self.cluster, node).word().next()).max().expect("a node")
+        nodes.map(|node| groups(&mut self.cluster, node).allocator().next()).max().expect("a node")
     }
 
     /// Checks absolute deadlines in every group.

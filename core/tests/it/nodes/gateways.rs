@@ -16,7 +16,7 @@ use pinion_gateway::dynamodb::DynamoDb;
 use pinion_gateway::memory::Memory;
 use pinion_gateway::service::Request;
 use pinion_gateway::sqs::Sqs;
-use pinion_gateway::store::{Error, Host, Range, Record, Signals, Step, Transaction};
+use pinion_gateway::store::{Error, Host, Range, Record, RequestStep, Signals, Transaction};
 use pinion_gateway::{Service, Store};
 use pinion_node::records::{decode, encode};
 use pinion_state::members::Level;
@@ -56,7 +56,10 @@ async fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
 }
 
 impl Host for NodeHost {
-    fn execute<'a>(&'a self, steps: &'a [Step]) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
+    fn execute<'a>(
+        &'a self,
+        steps: &'a [RequestStep],
+    ) -> LocalBoxFuture<'a, Result<Vec<Vec<Record>>, Error>> {
         Box::pin(async move {
             let (operation, scene, mut received) = (encode(steps), &self.world.scene, Vec::new());
             let (operation, core) = (operation.as_operation(), self.world.rng.borrow_mut().usize(..2));
@@ -203,12 +206,14 @@ fn the_cluster_executes_steps_like_the_host_in_memory() {
                     },
                 };
                 steps.push(match rng.u8(..6) {
-                    0 | 1 => Step::Read(range),
-                    2 => Step::Expect(range.clone(), model.read(range).await.expect("it is in memory")),
-                    3 if rng.u8(..8) == 0 => Step::ExpectTime([1, u64::MAX / 2][rng.usize(..2)]),
-                    3 if rng.bool() => Step::Move(range, vec![b'k', rng.u8(..keys)]),
-                    3 => Step::delete(&key, &name),
-                    _ => Step::put(&key, &name, word(&mut rng)),
+                    0 | 1 => RequestStep::Read(range),
+                    2 => {
+                        RequestStep::Expect(range.clone(), model.read(range).await.expect("it is in memory"))
+                    }
+                    3 if rng.u8(..8) == 0 => RequestStep::ExpectTime([1, u64::MAX / 2][rng.usize(..2)]),
+                    3 if rng.bool() => RequestStep::Move(range, vec![b'k', rng.u8(..keys)]),
+                    3 => RequestStep::delete(&key, &name),
+                    _ => RequestStep::put(&key, &name, word(&mut rng)),
                 });
             }
             assert_eq!(store.request(&steps).await, model.request(&steps).await, "{steps:?}");
@@ -218,7 +223,7 @@ fn the_cluster_executes_steps_like_the_host_in_memory() {
             }
         }
     });
-    let operation = encode(&[Step::put(b"k", b"", Vec::new())]);
+    let operation = encode(&[RequestStep::put(b"k", b"", Vec::new())]);
     let scene = &mut *world.scene.borrow_mut();
     let client = scene.cluster.connect(0, 0);
     scene.cluster.send(client, &request(&[b"PINION", b"RECORDS", operation.as_operation().bytes()]));
@@ -253,7 +258,8 @@ fn range_reads_of_records_have_no_phantoms_under_faults() {
         }
     };
     world.run(join(world.disturb(), join_all((0..3).map(add))));
-    let found = world.run(world.store(0).request(&Vec::from_iter(ranges().into_iter().map(Step::Read))));
+    let found =
+        world.run(world.store(0).request(&Vec::from_iter(ranges().into_iter().map(RequestStep::Read))));
     let mut counts =
         Vec::from_iter(found.expect("the cluster is whole").concat().into_iter().map(|(_, count)| count));
     counts.sort();

@@ -101,7 +101,7 @@ fn the_disk_reserve_admits_only_removals() {
     assert_eq!(scene.ask(0, "MSET a 1 b 2, SADD set x y"), "+OK :2");
     assert_eq!(scene.ask(0, "JSON.SET document $ [1]"), "+OK");
     let stored = scene.ask(0, "SCRIPT LOAD return(1)");
-    super::leadership::groups(&mut scene.cluster, 0).register().set_short_of_space(true);
+    super::leadership::groups(&mut scene.cluster, 0).cluster_view().set_short_of_space(true);
     scene.wait(1_000);
     for command in [
         "SET c 3",

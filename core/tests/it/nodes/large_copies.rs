@@ -208,7 +208,7 @@ fn a_copy_ends_at_the_disk_reserve_and_its_rows_are_collected() {
     let copier = scene.send(0, "COPY source target");
     scene.pass(400);
     let before = deleted_bytes(&mut scene.cluster, 0);
-    groups(&mut scene.cluster, 0).register().set_short_of_space(true);
+    groups(&mut scene.cluster, 0).cluster_view().set_short_of_space(true);
     let reply = scene.replies(copier).unwrap();
     assert!(reply.starts_with("-NOSPACE"), "{reply}");
     scene.pass(1_000);

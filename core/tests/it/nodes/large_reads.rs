@@ -1,7 +1,7 @@
 //! T10, O1: the replies of reads exceed the memory for replies.
 
 use pinion_protocol::resp::reply::Value;
-use pinion_runtime::budget::ledger::Budgets;
+use pinion_runtime::budget::memory_budget::Budgets;
 
 use super::leadership::keys_led;
 use super::order::{replies, send};

@@ -1,6 +1,6 @@
 //! Nodes whose programs differ.
 
-use pinion_protocol::card::{Card, Change};
+use pinion_protocol::handshake::{Change, Handshake};
 use pinion_state::members::Level;
 use pinion_state::{CATALOG_GROUP, CLOCK_GROUP};
 
@@ -84,10 +84,10 @@ fn a_level_is_in_force_only_when_all_have_it() {
     (0..3).for_each(|node| restart_with(&mut cluster, node, u16::from(node != last)));
     cluster.run_until(MILLIS, |_| false);
     assert_eq!(in_force(&cluster), [1; 3]);
-    let old = Card { level: 0, groups: 1, ..Card::of_nobody(Vec::new(), None) };
-    let member = Card { cluster: Some(format!("{:032x}", 1)), node: last as u64 + 1, ..old.clone() };
-    for card in [member, Card { node: 99, change: Some(Change::Join(None)), ..old }] {
-        let told = greet(&mut cluster, leader, &card);
+    let old = Handshake { level: 0, groups: 1, ..Handshake::of_nobody(Vec::new(), None) };
+    let member = Handshake { cluster: Some(format!("{:032x}", 1)), node: last as u64 + 1, ..old.clone() };
+    for handshake in [member, Handshake { node: 99, change: Some(Change::Join(None)), ..old }] {
+        let told = greet(&mut cluster, leader, &handshake);
         assert!(told.contains("level 1 is in force") && told.contains("newer program"), "{told}");
     }
     let client = cluster.connect(leader, 0);
@@ -270,10 +270,10 @@ fn an_isolated_node_splits_no_write() {
 #[test]
 fn a_joining_node_splits_no_command() {
     let mut cluster = Cluster::start(vec![NodeOptions::small(1, 4, seed(102))]);
-    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, 0).register().level() == Level::OWN));
+    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, 0).cluster_view().level() == Level::OWN));
     let joined = cluster.join().expect("there is room");
     assert!(cluster.run_until(MILLIS, |cluster| cluster.node(joined).is_some()));
-    assert_eq!(groups(&cluster, joined).register().level(), Level(0));
+    assert_eq!(groups(&cluster, joined).cluster_view().level(), Level(0));
     cluster.cut(0, joined, 50);
     let clients = ["EXISTS", "DEL"].map(|name| {
         let client = cluster.connect(joined, 0);
@@ -281,7 +281,9 @@ fn a_joining_node_splits_no_command() {
         client
     });
     // The founder announces the level before it sends any entry.
-    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, joined).register().level() == Level::OWN));
+    assert!(
+        cluster.run_until(MILLIS, |cluster| groups(cluster, joined).cluster_view().level() == Level::OWN)
+    );
     assert!(
         groups(&cluster, joined).ids().all(|id| groups(&cluster, joined).replica(id).is_none_or(|own| own
             .last()

@@ -1,6 +1,6 @@
 //! The order of a pipeline across groups.
 
-use pinion_gateway::store::{Range, Step};
+use pinion_gateway::store::{Range, RequestStep};
 use pinion_node::records::encode;
 use pinion_protocol::resp::reply::Value;
 
@@ -108,10 +108,10 @@ fn strict_order_does_not_delay_the_requests_on_a_link_of_a_gateway() {
     let [link, observer] = [0; 2].map(|_| cluster.connect_gateway(0, 0).expect("the node runs"));
     let command = |step| request(&[b"PINION", b"RECORDS", encode(&[step]).as_operation().bytes()]);
     cluster.cut(0, other, 400);
-    let puts = [&far, &near].map(|key| command(Step::put(key.as_bytes(), b"", b"new".to_vec())));
+    let puts = [&far, &near].map(|key| command(RequestStep::put(key.as_bytes(), b"", b"new".to_vec())));
     cluster.send(link, &puts.concat());
     cluster.run_until(100, |_| false);
-    cluster.send(observer, &command(Step::Read(Range::one(near.as_bytes(), b""))));
+    cluster.send(observer, &command(RequestStep::Read(Range::one(near.as_bytes(), b""))));
     let found = replies(&mut cluster, observer, 1);
     assert_eq!(found, [Value::Array(vec![Value::Bulk(Some(b"\0\0\0\0\x03\0\0\0new".to_vec()))])]);
 }

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use pinion_protocol::card::{Card, Change};
+use pinion_protocol::handshake::{Change, Handshake};
 use pinion_server_testkit::Traffic;
 use pinion_shard::ReplicaStatus;
 use pinion_state::members::Level;
@@ -191,7 +191,7 @@ fn a_voter_is_not_removed_without_a_majority_of_the_others() {
     voters.sort_by_key(|voter| data.contains(voter));
     voters[..2].iter().for_each(|&voter| cluster.crash(voter, Pattern::Nothing));
     pass_until(&mut cluster, 3_000, |_| false);
-    let removal = Card::of_nobody(Vec::new(), Some(Change::Remove(voters[2] as u64 + 1)));
+    let removal = Handshake::of_nobody(Vec::new(), Some(Change::Remove(voters[2] as u64 + 1)));
     for node in [voters[2], voters[3], voters[4], 8] {
         let told = greet(&mut cluster, node, &removal);
         assert!(["group 0 may", "group 1 may"].iter().any(|why| told.contains(why)), "node {node}: {told}");
@@ -262,7 +262,7 @@ fn an_eighth_node_waits_for_the_last_upgrade() {
     let told = greet(
         &mut cluster,
         leader,
-        &Card { node: 99, ..Card::of_nobody(Vec::new(), Some(Change::Join(None))) },
+        &Handshake { node: 99, ..Handshake::of_nobody(Vec::new(), Some(Change::Join(None))) },
     );
     assert!(told.contains("more than 7 nodes need feature level 1"), "{told}");
     cluster.join().expect("there is room");

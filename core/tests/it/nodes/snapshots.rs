@@ -6,7 +6,7 @@ use pinion_lsm::Timestamp;
 use pinion_server_testkit::Node;
 use pinion_shard::directory::recovery::{RecoveryError, Restore};
 use pinion_state::encoding::released::Row;
-use pinion_state::layout::Founding;
+use pinion_state::layout::Bootstrap;
 use pinion_state::snapshot::{Cut, Page};
 use pinion_state::{ClusterId, NodeId, decode_row};
 use pinion_testkit::disk::{Faults, PATTERNS, SimDisk};
@@ -259,7 +259,7 @@ fn a_restore_can_be_interrupted_anywhere() {
     let mut options = recovery::options(&[]);
     options.rows.memtable_bytes_seal = 1;
     let restore = |disk: &mut SimDisk| {
-        let mut restore = Restore::open(disk, &options, Founding::alone(ClusterId(9), NodeId(1)), 2)?;
+        let mut restore = Restore::open(disk, &options, Bootstrap::alone(ClusterId(9), NodeId(1)), 2)?;
         for chunk in chunks.iter().skip(restore.chunks() as usize) {
             restore.add(chunk.iter().map(|(key, cell)| (&key[..], cell.as_deref())))?;
         }

@@ -1,6 +1,6 @@
 //! Parallel commits. The coordinator is node 0, the secondary is on node 1, and the primary on node 2.
 
-use pinion_state::transaction::Standing;
+use pinion_state::transaction::RecordState;
 
 use super::leadership::slow_disk;
 use super::transactions::Scene;
@@ -13,7 +13,7 @@ fn an_acknowledged_commit_outlasts_all_nodes_without_a_decision() {
     let mut scene = Scene::new(430);
     (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
     assert_eq!(scene.ask(0, BLOCK), "+OK *3 :1 :1 +OK");
-    assert_eq!(scene.open_transactions(|open| matches!(open.standing, Standing::Prepared { .. })), 2);
+    assert_eq!(scene.open_transactions(|open| matches!(open.record_state, RecordState::Prepared { .. })), 2);
     (0..3).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
     (0..3).for_each(|node| scene.cluster.restart(node));
     scene.wait(MILLIS);
@@ -38,7 +38,7 @@ fn recovery_aborts_if_a_prepare_is_lost() {
     scene.wait(400);
     assert_eq!(
         (
-            scene.open_transactions(|open| matches!(open.standing, Standing::Prepared { .. })),
+            scene.open_transactions(|open| matches!(open.record_state, RecordState::Prepared { .. })),
             scene.prepared()
         ),
         (1, 0)
@@ -53,7 +53,7 @@ fn a_coordinator_learns_that_recovery_has_committed() {
     let client = lock_secondary(&mut scene);
     scene.cluster.cut(1, 0, 900);
     scene.wait(700);
-    assert_eq!(scene.open_transactions(|open| matches!(open.standing, Standing::Committed { .. })), 1);
+    assert_eq!(scene.open_transactions(|open| matches!(open.record_state, RecordState::Committed { .. })), 1);
     scene.cluster.reset(0);
     assert_eq!(scene.replies(client).as_deref(), Some("+OK *3 :1 :1 +OK"));
 }

@@ -1,6 +1,6 @@
 //! O1: a large reply leaves in chunks, and shows one version of its key.
 
-use pinion_runtime::budget::ledger::Budgets;
+use pinion_runtime::budget::memory_budget::Budgets;
 use pinion_state::Key;
 use pinion_wal::GroupId;
 

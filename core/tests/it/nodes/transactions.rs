@@ -2,7 +2,7 @@
 
 use pinion_cluster::routing::route::Routes;
 use pinion_state::Key;
-use pinion_state::transaction::{Open, Standing};
+use pinion_state::transaction::{Open, RecordState};
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
 use super::*;
@@ -98,7 +98,7 @@ impl Scene {
     /// The secondaries that are prepared.
     pub fn prepared(&mut self) -> usize {
         self.open_transactions(
-            |open| matches!(open.standing, Standing::Prepared { primary, .. } if primary != open.group),
+            |open| matches!(open.record_state, RecordState::Prepared { primary, .. } if primary != open.group),
         )
     }
 }

@@ -2,7 +2,7 @@
 
 use pinion_command::acl::{Users, shared};
 use pinion_metrics::board::Health;
-use pinion_shard::register::accounts::Import;
+use pinion_shard::cluster_view::accounts::Import;
 use pinion_state::CATALOG_GROUP;
 use pinion_state::catalog::accounts::{ACCOUNT_LEASE_MS, Scope};
 use pinion_state::members::Level;
@@ -45,7 +45,7 @@ impl Scene {
     fn read_file(&mut self, node: usize, text: &str, import: Import) {
         let users = Users::default().loaded(text.as_bytes(), None).expect("it is valid");
         let files = shared::files(&users, Scope { other_users: true, ..Scope::default() }, None);
-        groups(&mut self.cluster, node).register().accounts.set_files(files, Some(import));
+        groups(&mut self.cluster, node).cluster_view().accounts.set_files(files, Some(import));
         self.pass(3_000);
     }
 }
@@ -142,7 +142,7 @@ fn a_new_leader_waits_for_the_lease_of_a_removed_member() {
     assert!(scene.cluster.run_until(2_000, |cluster| groups(cluster, heir).leads(CATALOG_GROUP).is_some()));
     assert_eq!(scene.ask(heir, "ACL DELUSER app"), ":1");
     let now = scene.cluster.local(victim, scene.cluster.now());
-    assert!(groups(&mut scene.cluster, victim).register().accounts.lease_end() <= now);
+    assert!(groups(&mut scene.cluster, victim).cluster_view().accounts.lease_end() <= now);
 }
 
 /// O8

@@ -3,8 +3,8 @@
 
 use std::os::unix::fs::symlink;
 
-use super::doors::free_port;
-use super::doors::testing::Authority;
+use super::listen_sockets::free_port;
+use super::listen_sockets::testing::Authority;
 use super::process::{Scratch, Server, outcome, pinion};
 
 /// Turns the text of a clean file into the bytes that an editor saves.

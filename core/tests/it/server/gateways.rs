@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::admin::{admin_of, get, path};
-use super::doors::free_port;
 use super::gateway_memory::{create_table, ok, operation};
+use super::listen_sockets::free_port;
 use super::process::{Scratch, Server, outcome, pinion};
 
 pub(super) fn address_of(server: &Server, gateway: &str) -> SocketAddr {

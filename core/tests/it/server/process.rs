@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 /// No server of these tests takes longer to start, stop or answer.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A directory of one test, removed at its end.
 pub struct Scratch(PathBuf);
@@ -121,9 +121,9 @@ impl Server {
     /// Waits until it has said a line with `part` in it, and answers that. It is killed when it does not.
     pub fn await_line(&mut self, part: &str) -> String {
         let Self { child, output, said, .. } = self;
-        let (heard, patience) = std::sync::mpsc::channel::<()>();
+        let (heard, timeout) = std::sync::mpsc::channel::<()>();
         std::thread::scope(|scope| {
-            scope.spawn(move || patience.recv_timeout(PATIENCE).map_err(|_| child.kill()));
+            scope.spawn(move || timeout.recv_timeout(TIMEOUT).map_err(|_| child.kill()));
             while !said.contains(part) && output.read_line(said).expect("it says text") > 0 {}
             let _ = heard.send(());
         });
@@ -183,7 +183,7 @@ impl Client {
     /// A client of whoever listens there.
     pub fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
         Self { stream: BufReader::new(stream) }
     }
 

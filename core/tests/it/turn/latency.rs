@@ -305,7 +305,7 @@ fn core_with(tasks: Tasks, ticks: Rc<SimTicks>) -> Core<MemoryGroups> {
     let layout = Layout::found(&Wanted {
         cores: 1,
         groups: Some(1),
-        founding: Founding::alone(ClusterId(1), NodeId(1)),
+        bootstrap: Bootstrap::alone(ClusterId(1), NodeId(1)),
     });
     let groups = MemoryGroups::new(60, layout.groups_on(CoreId(0)));
     let settings = Rc::new(Settings::new(CoreId(0), 1, NodeId(1)));

@@ -10,8 +10,8 @@ use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::{
-    Ask, Beat, Condition, Grant, Heartbeats, Notice, Part, Piece, Pulse, Question, Receipt, Rest, Role, Said,
-    Snapshot, Transfer, Vouch, is_answer,
+    Ask, Beat, Condition, Grant, Heartbeats, Liveness, Notice, Part, Piece, Question, Receipt, Rest, Role,
+    Said, Snapshot, Transfer, Vouch, is_answer,
 };
 use crate::consensus::storage::LogPoint;
 
@@ -46,7 +46,7 @@ const ASK_PIECE: u8 = 5;
 const PIECE: u8 = 6;
 const REST: u8 = 7;
 const AGREED: u8 = 8;
-const PULSE: u8 = 9;
+const LIVENESS: u8 = 9;
 const WANT: u8 = 10;
 const SPOILT: u8 = 11;
 const NOTICE: u8 = 12;
@@ -138,9 +138,9 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
         }
         Said::Heartbeats(heartbeats) => encode_heartbeats(heartbeats),
         Said::Snapshot(transfer) => encode_transfer(transfer),
-        Said::Rest(Rest { group, from, to, term, last, pulse, agrees }) => {
+        Said::Rest(Rest { group, from, to, term, last, liveness, agrees }) => {
             let kind = if *agrees { AGREED } else { REST };
-            let Pulse { node, core, life } = pulse;
+            let Liveness { node, core, life } = liveness;
             let numbers = [from.0, to.0, term.0, last.0, node.0, core.0.into(), *life, 0, 0, 0];
             frame(&Fields { kind, place: group.0, numbers, ..Fields::default() }, &[], &[])
         }
@@ -176,9 +176,9 @@ pub(super) fn encode(said: &Said) -> Vec<u8> {
             let numbers = [node.0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
             frame(&Fields { kind: SEEK, place: group.0, numbers, ..Fields::default() }, &[], &[])
         }
-        Said::Pulse(Pulse { node, core, life }) => {
+        Said::Liveness(Liveness { node, core, life }) => {
             let numbers = [node.0, *life, 0, 0, 0, 0, 0, 0, 0, 0];
-            frame(&Fields { kind: PULSE, place: core.0.into(), numbers, ..Fields::default() }, &[], &[])
+            frame(&Fields { kind: LIVENESS, place: core.0.into(), numbers, ..Fields::default() }, &[], &[])
         }
     }
 }
@@ -337,7 +337,7 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
                 to: ReplicaId(to),
                 term: Term(term),
                 last: LogIndex(last),
-                pulse: Pulse { node: NodeId(node), core, life },
+                liveness: Liveness { node: NodeId(node), core, life },
                 agrees: kind == AGREED,
             }))
         }
@@ -354,7 +354,7 @@ pub(super) fn decode(frame: &Bytes) -> Result<Said, FrameError> {
         QUESTION => Ok(Said::Question(Question::decode(GroupId(place), numbers))),
         VOUCH => Vouch::decode(GroupId(place), numbers, &frame[HEADER_BYTES..]).map(Said::Vouch),
         SEEK => Ok(Said::Seek(GroupId(place), NodeId(node))),
-        PULSE => Ok(Said::Pulse(Pulse { node: NodeId(node), core: core()?, life: number })),
+        LIVENESS => Ok(Said::Liveness(Liveness { node: NodeId(node), core: core()?, life: number })),
         _ => Err(FrameError::Value("kind")),
     }
 }
@@ -487,14 +487,14 @@ mod tests {
             let (from, to) = (ReplicaId(1), ReplicaId(2));
             Said::Snapshot(Transfer { group: GroupId(17), from, to, snapshot, part })
         };
-        let pulse = Pulse { node: NodeId(3), core: CoreId(1), life: 99 };
+        let liveness = Liveness { node: NodeId(3), core: CoreId(1), life: 99 };
         let rest = |agrees| {
             let (from, to, last) = (ReplicaId(1), ReplicaId(2), LogIndex(6));
-            Said::Rest(Rest { group: GroupId(17), from, to, term: Term(8), last, pulse, agrees })
+            Said::Rest(Rest { group: GroupId(17), from, to, term: Term(8), last, liveness, agrees })
         };
         raft.chain([Said::Ask(ask), Said::Grant(grant)])
             .chain(parts.map(transfer))
-            .chain([rest(false), rest(true), Said::Pulse(pulse)])
+            .chain([rest(false), rest(true), Said::Liveness(liveness)])
             .chain([Part::Want, Part::Spoilt].map(transfer))
             .chain([
                 Said::Notice(notice()),

@@ -12,7 +12,7 @@ use crate::directory::replay::{Stuck, replay_all};
 
 /// Applies each group's entries after its tables, committed or not. Returns its last entry and its digest.
 ///
-/// This writes to the directory, so pass a copy or a [`Rehearsal`](pinion_io::disk::rehearsal::Rehearsal).
+/// This writes to the directory, so pass a copy or a [`DryRun`](pinion_io::disk::rehearsal::DryRun).
 ///
 /// # Errors
 /// When the directory cannot be read, or an entry cannot be executed.
@@ -32,7 +32,7 @@ pub fn digests(
             let replay = async {
                 let replica = Replica::open(&engine, group, recovered.groups.get(&group), options).await?;
                 let Some(tree) = replica.tree else { return Ok(None) };
-                let mut apply = Apply::open(tree, &replica.boundary, Lanes::default(), spawner)
+                let mut apply = Apply::open(tree, &replica.flush_point, Lanes::default(), spawner)
                     .map_err(|error| RecoveryError::State(group, error))?;
                 match replay_all(&disk, &engine, &mut apply, replica.tail.iter()).await {
                     Ok(()) => Ok(apply.digest().map(|digest| (group, (apply.applied().0, digest)))),

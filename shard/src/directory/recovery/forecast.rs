@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use pinion_io::collect::CollectTree as _;
 use pinion_io::disk::{Cause, Disk, DiskError};
-use pinion_lsm::{Boundary, OpenError, TreeId};
-use pinion_state::apply::Step;
+use pinion_lsm::{FlushPoint, OpenError, TreeId};
+use pinion_state::apply::HandOverStep;
 use pinion_state::catalog::{Catalog, Checkpoint, Delta, joined, without};
 use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, Control, Kind, Layout, Owned, RangeId, Slot, State, batches};
 use pinion_wal::{Entry, GroupId, LogId, LogIndex, Recovered, Wal};
@@ -23,7 +23,7 @@ use crate::directory::rehome::log_ids;
 /// The state of a group, and the steps of hand-overs that its log still has for it.
 pub(super) struct Course {
     state: State,
-    steps: VecDeque<(LogIndex, Step)>,
+    steps: VecDeque<(LogIndex, HandOverStep)>,
 }
 
 impl Course {
@@ -60,7 +60,9 @@ impl Course {
         let fence = self.state.tenure.fence.as_ref()?;
         let before = match self.steps.front() {
             None => LogIndex(u64::MAX),
-            Some((index, Step::Release { job, slots })) if *job == fence.job && !slots.is_empty() => *index,
+            Some((index, HandOverStep::Release { job, slots })) if *job == fence.job && !slots.is_empty() => {
+                *index
+            }
             Some(_) => return None,
         };
         Some((Checkpoint { job: fence.job, source: group.0, target: fence.target }, before))
@@ -72,10 +74,10 @@ impl Course {
         let (epoch, decided) = (state.epoch(), state.tenure.decision.0);
         match self.steps.front().map(|(_, step)| step) {
             None => return false,
-            Some(Step::Fence(fence)) if !state.tenure.has_finished(fence.job) => {
+            Some(HandOverStep::Fence(fence)) if !state.tenure.has_finished(fence.job) => {
                 state.tenure.fence = Some(fence.clone())
             }
-            Some(&Step::Adopt { job, source, .. }) if decided < job => {
+            Some(&HandOverStep::Adopt { job, source, .. }) if decided < job => {
                 let source = checkpoints.get(&Checkpoint { job, source, target: group.0 });
                 let Some(fence) = source.and_then(|source| source.tenure.fence.as_ref()) else {
                     return false;
@@ -83,8 +85,8 @@ impl Course {
                 state.tenure.decision = (job, true);
                 state.own_only(range, job, &joined(&state.slots(), &fence.slots));
             }
-            Some(&Step::Abandon { job }) if decided < job => state.tenure.decision = (job, false),
-            Some(Step::Release { job, slots }) if epoch < *job => {
+            Some(&HandOverStep::Abandon { job }) if decided < job => state.tenure.decision = (job, false),
+            Some(HandOverStep::Release { job, slots }) if epoch < *job => {
                 state.own_only(range, *job, &without(&state.slots(), slots));
             }
             Some(_) => {}
@@ -95,7 +97,7 @@ impl Course {
 
     /// The slots and the epoch that the group would have after the adoption at which it stops.
     fn missed(&self) -> Option<(Range<u16>, u64)> {
-        let (_, Step::Adopt { job, state, .. }) = self.steps.front()? else { return None };
+        let (_, HandOverStep::Adopt { job, state, .. }) = self.steps.front()? else { return None };
         let fence = State::decode(&state.clone().into()).ok()?.tenure.fence?;
         Some((joined(&self.state.slots(), &fence.slots), *job))
     }
@@ -152,9 +154,9 @@ impl Forecast {
 }
 
 /// What the manifest of a group says, if it can be read. Nothing is written.
-async fn read_manifest(disk: &Disk, group: GroupId) -> Result<Option<(Boundary, State)>, DiskError> {
-    match pinion_lsm::copy::boundary(disk, TreeId(group.0)).await {
-        Ok(boundary) => Ok(State::decode(&boundary.state).ok().map(|state| (boundary, state))),
+async fn read_manifest(disk: &Disk, group: GroupId) -> Result<Option<(FlushPoint, State)>, DiskError> {
+    match pinion_lsm::copy::flush_point(disk, TreeId(group.0)).await {
+        Ok(flush_point) => Ok(State::decode(&flush_point.state).ok().map(|state| (flush_point, state))),
         Err(OpenError::Disk(error)) if error.cause != Cause::NotFound => Err(error),
         Err(_) => Ok(None),
     }
@@ -183,16 +185,16 @@ pub(crate) async fn fits_ranges(
 ) -> Result<bool, DiskError> {
     let (mut tables, mut courses, mut ranks) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for group in [CATALOG_GROUP].into_iter().chain(layout.data_groups()) {
-        let (boundary, state) = read_manifest(disk, group).await?.unwrap_or_default();
+        let (flush_point, state) = read_manifest(disk, group).await?.unwrap_or_default();
         courses.insert(group, Course::new(state.clone(), &[]));
-        tables.insert(group, (boundary, state));
+        tables.insert(group, (flush_point, state));
     }
     let mut follow = |recovered: &Recovered| {
         for (group, log) in &recovered.groups {
             // While the groups move to other cores, two logs may have one of them.
             let rank = (log.lost.is_none(), log.home_epoch);
-            if let Some((boundary, state)) = tables.get(group).filter(|_| ranks.get(group) < Some(&rank)) {
-                let tail = entries_after(log, boundary).unwrap_or_default();
+            if let Some((flush_point, state)) = tables.get(group).filter(|_| ranks.get(group) < Some(&rank)) {
+                let tail = entries_after(log, flush_point).unwrap_or_default();
                 courses.insert(*group, Course::new(state.clone(), tail));
                 ranks.insert(*group, rank);
             }

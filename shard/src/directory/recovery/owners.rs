@@ -16,7 +16,7 @@ use std::ops::Range;
 
 use pinion_io::collect::CollectTree as _;
 use pinion_state::catalog::{Catalog, Checkpoint, GroupRecord};
-use pinion_state::transaction::Standing;
+use pinion_state::transaction::RecordState;
 use pinion_state::{Layout, SLOT_COUNT, State};
 use pinion_wal::GroupId;
 
@@ -111,10 +111,10 @@ impl Inventory {
             groups.extend(state.tenure.fence.as_ref().map(|fence| fence.target));
             // A transaction waits for a group that is yet to come, but not for a retired one.
             groups.extend(state.transactions.staged.values().flatten().map(|group| group.0));
-            for standing in state.transactions.open.values() {
-                match standing {
-                    Standing::Prepared { primary, .. } => groups.push(primary.0),
-                    Standing::Committed { secondaries, .. } => {
+            for record_state in state.transactions.open.values() {
+                match record_state {
+                    RecordState::Prepared { primary, .. } => groups.push(primary.0),
+                    RecordState::Committed { secondaries, .. } => {
                         groups.extend(secondaries.iter().map(|it| it.0))
                     }
                 }

@@ -1,6 +1,6 @@
 //! What a stopped node has of one group: its tables, and the log entries that continue them.
 
-use pinion_lsm::{Boundary, Engine, OpenError, ReadError, Tree, TreeId};
+use pinion_lsm::{Engine, FlushPoint, OpenError, ReadError, Tree, TreeId};
 use pinion_state::{Configuration, ReplicaId, State, batches};
 use pinion_wal::{Entry, GroupId, RecoveredGroup};
 use raft::eraftpb::EntryType;
@@ -12,7 +12,7 @@ use crate::directory::vacant::is_vacated;
 pub(super) struct Replica<'l> {
     /// `None` if the tables cannot be opened, or must not be used. The boundary is then that of an empty tree.
     pub tree: Option<Tree>,
-    pub boundary: Boundary,
+    pub flush_point: FlushPoint,
     pub state: State,
     /// The entries after the boundary, committed or not.
     pub tail: &'l [Entry],
@@ -32,12 +32,12 @@ impl<'l> Replica<'l> {
     ) -> Result<Self, RecoveryError> {
         let is_emptied = options.emptied.contains(&group);
         let tables = if is_emptied { None } else { open_tables(engine, group).await? };
-        let (tree, boundary, state) =
-            tables.map_or_else(Default::default, |(tree, boundary, state)| (Some(tree), boundary, state));
-        let tail = log.and_then(|log| entries_after(log, &boundary));
+        let (tree, flush_point, state) = tables
+            .map_or_else(Default::default, |(tree, flush_point, state)| (Some(tree), flush_point, state));
+        let tail = log.and_then(|log| entries_after(log, &flush_point));
         // A hollow tree has a boundary, but none of the rows before it.
         let usable = tail.filter(|_| !state.hollow && !is_emptied).unwrap_or_default();
-        Ok(Self { tree, boundary, state, tail: usable, log, is_continued: tail.is_some(), is_emptied })
+        Ok(Self { tree, flush_point, state, tail: usable, log, is_continued: tail.is_some(), is_emptied })
     }
 
     /// The last configuration, unless the group still has its first one.
@@ -57,7 +57,8 @@ impl<'l> Replica<'l> {
     /// Whether the log is missing, has lost records, or does not continue the tables.
     fn is_log_damaged(&self) -> bool {
         // Copied tables may be ahead of the log, but never behind its start.
-        let is_outdated = |log: &RecoveredGroup| self.state.copied && log.first <= self.boundary.index.next();
+        let is_outdated =
+            |log: &RecoveredGroup| self.state.copied && log.first <= self.flush_point.index.next();
         !self.log.is_some_and(|log| {
             log.lost.is_none() && (self.is_continued || is_outdated(log) || is_vacated(log))
         })
@@ -101,7 +102,7 @@ impl<'l> Replica<'l> {
             group,
             slots: self.state.slots(),
             holding,
-            last: self.tail.last().map_or(self.boundary.index, |entry| entry.index),
+            last: self.tail.last().map_or(self.flush_point.index, |entry| entry.index),
             unconfirmed: self.tail.iter().filter(|entry| entry.index > committed).count() as u64,
             is_log_damaged,
             are_tables_damaged,
@@ -113,14 +114,14 @@ impl<'l> Replica<'l> {
 pub(super) async fn open_tables(
     engine: &Engine,
     group: GroupId,
-) -> Result<Option<(Tree, Boundary, State)>, RecoveryError> {
-    let (tree, boundary) = match engine.open_tree(TreeId(group.0)).await {
+) -> Result<Option<(Tree, FlushPoint, State)>, RecoveryError> {
+    let (tree, flush_point) = match engine.open_tree(TreeId(group.0)).await {
         Ok(opened) => opened,
         Err(OpenError::Corruption(_)) => return Ok(None),
         Err(error) => return Err(RecoveryError::Tables(group, error)),
     };
-    match State::decode(&boundary.state) {
-        Ok(state) => Ok(Some((tree, boundary, state))),
+    match State::decode(&flush_point.state) {
+        Ok(state) => Ok(Some((tree, flush_point, state))),
         Err(error) if error.is_newer() => Err(RecoveryError::State(group, error)),
         Err(_) => Ok(None),
     }
@@ -128,10 +129,10 @@ pub(super) async fn open_tables(
 
 /// The entries after a boundary, if the log contains the boundary's entry. Otherwise they belong to
 /// another history, or some are missing in between.
-pub(super) fn entries_after<'l>(log: &'l RecoveredGroup, boundary: &Boundary) -> Option<&'l [Entry]> {
-    let covered = usize::try_from(boundary.index.next().0.checked_sub(log.first.0)?).ok()?;
+pub(super) fn entries_after<'l>(log: &'l RecoveredGroup, flush_point: &FlushPoint) -> Option<&'l [Entry]> {
+    let covered = usize::try_from(flush_point.index.next().0.checked_sub(log.first.0)?).ok()?;
     let (before, after) = log.entries.split_at_checked(covered)?;
-    (before.last().map_or(log.prev_term, |entry| entry.term) == boundary.term).then_some(after)
+    (before.last().map_or(log.prev_term, |entry| entry.term) == flush_point.term).then_some(after)
 }
 
 #[cfg(test)]
@@ -152,8 +153,9 @@ mod tests {
             ..crate::directory::replay::fresh()
         };
         let count = |(index, term)| {
-            let boundary = Boundary { index: LogIndex(index), term: Term(term), ..Boundary::default() };
-            entries_after(&log, &boundary).map(<[Entry]>::len)
+            let flush_point =
+                FlushPoint { index: LogIndex(index), term: Term(term), ..FlushPoint::default() };
+            entries_after(&log, &flush_point).map(<[Entry]>::len)
         };
         assert_eq!([(4, 2), (5, 3), (7, 3)].map(count), [Some(3), Some(2), Some(0)]);
         assert_eq!([(3, 2), (4, 1), (6, 4), (8, 3)].map(count), [None; 4]);

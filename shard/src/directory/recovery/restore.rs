@@ -11,8 +11,8 @@
 //! | each group lists the databases of its rows | a split would leave rows behind |
 
 use pinion_io::disk::{Disk, Driver};
-use pinion_lsm::{Boundary, Cell, Timestamp, Tree, TreeId};
-use pinion_state::layout::{self, Founding, Wanted};
+use pinion_lsm::{Cell, FlushPoint, Timestamp, Tree, TreeId};
+use pinion_state::layout::{self, Bootstrap, Wanted};
 use pinion_state::members::{Level, Members};
 use pinion_state::snapshot::{Change, Cut, locate};
 use pinion_state::{CLOCK_GROUP, Configuration, CoreId, Layout, State};
@@ -20,8 +20,8 @@ use pinion_wal::{GroupId, LogId, LogIndex, Term, Wal};
 
 use super::rewrite::{flushed, restart_log};
 use super::{Directory, Options, RecoveryError, Workspace};
+use crate::cluster_view::starts::mark_restored;
 use crate::directory::replay::fresh;
-use crate::register::starts::mark_restored;
 
 const TERM: Term = Term(1);
 
@@ -56,11 +56,11 @@ impl<'a> Restore<'a> {
     pub fn open(
         driver: &'a mut dyn Driver,
         options: &'a Options,
-        founding: Founding,
+        bootstrap: Bootstrap,
         groups: u32,
     ) -> Result<Self, RecoveryError> {
         // The first start spreads the groups over the cores that it has.
-        let layout = Layout::found(&Wanted { cores: 1, groups: Some(groups), founding });
+        let layout = Layout::found(&Wanted { cores: 1, groups: Some(groups), bootstrap });
         let mut directory = Directory { disk: Disk::new().with_keys(options.keys.clone()), driver, options };
         let (mut workspace, mut groups) = (directory.workspace(), Vec::new());
         for id in layout.groups_on(CoreId(0)) {
@@ -68,11 +68,11 @@ impl<'a> Restore<'a> {
             let opened = async {
                 engine.open_tree(TreeId(id.0)).await.map_err(|error| RecoveryError::Tables(id, error))
             };
-            let (tree, boundary) = directory.run(Some(tasks), opened)?;
-            let state = State::decode(&boundary.state).map_err(|error| RecoveryError::State(id, error))?;
+            let (tree, flush_point) = directory.run(Some(tasks), opened)?;
+            let state = State::decode(&flush_point.state).map_err(|error| RecoveryError::State(id, error))?;
             tree.set_safe_point(Timestamp::MAX);
             tree.set_guards(pinion_state::apply::keyspace_guards().iter().map(|guard| &guard[..]));
-            groups.push(Group { id, tree, state, stored: boundary.index });
+            groups.push(Group { id, tree, state, stored: flush_point.index });
         }
         let chunk = groups.iter().map(|group| group.stored).min().unwrap_or_default();
         Ok(Self { directory, workspace, layout, groups, chunk, level: Level::OPERATIONS })
@@ -119,7 +119,7 @@ impl<'a> Restore<'a> {
     fn flush(&mut self, index: LogIndex) -> Result<(), RecoveryError> {
         let (disk, Workspace { engine, tasks, .. }) = (self.directory.disk.clone(), &mut self.workspace);
         for group in self.groups.iter().filter(|group| group.stored <= index) {
-            group.tree.seal(Boundary { index, term: TERM, state: group.state.encode() });
+            group.tree.seal(FlushPoint { index, term: TERM, state: group.state.encode() });
             self.directory.run(Some(tasks), flushed(&disk, engine, group.id, &group.tree))?;
         }
         Ok(())

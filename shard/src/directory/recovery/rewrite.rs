@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use pinion_io::disk::{Disk, DiskError, Driver};
 use pinion_io::task::Spawner;
-use pinion_lsm::{Boundary, Engine, FlushState, OpenError, ReadError, Timestamp, Tree, TreeId};
+use pinion_lsm::{Engine, FlushPoint, FlushState, OpenError, ReadError, Timestamp, Tree, TreeId};
 use pinion_state::members::Members;
 use pinion_state::{
     Apply, BatchError, CLOCK_GROUP, ClusterId, Configuration, CoreId, FIRST_DATA_GROUP, Halt, HaltCause,
@@ -103,9 +103,9 @@ impl Rewrite<'_> {
         let (mut wal, mut recovered) = self.log(core)?;
         for &group in groups {
             let found = recovered.groups.remove(&group).unwrap_or_else(fresh);
-            let boundary = self.tables(group, &found)?;
+            let flush_point = self.tables(group, &found)?;
             self.directory.run(None, async {
-                restart_log(&mut wal, group, found.home_epoch, &boundary);
+                restart_log(&mut wal, group, found.home_epoch, &flush_point);
                 wal.settle_and_mark().await.map_err(|error| RecoveryError::Log(log, error.into()))
             })?;
         }
@@ -164,7 +164,7 @@ impl Rewrite<'_> {
     }
 
     /// Moves all that is kept of a group into its tables, durably. Returns their boundary.
-    fn tables(&mut self, group: GroupId, log: &RecoveredGroup) -> Result<Boundary, RecoveryError> {
+    fn tables(&mut self, group: GroupId, log: &RecoveredGroup) -> Result<FlushPoint, RecoveryError> {
         let disk = self.directory.disk.clone();
         let (mut workspace, replica, tree) = self.replica(group, log)?;
         let Workspace { engine, spawner, tasks } = &mut workspace;
@@ -180,14 +180,14 @@ impl Rewrite<'_> {
             state.ceiling_time_ms = state.ceiling_time_ms.max(self.newest_ms);
         }
         self.states.insert(group, state.clone());
-        let boundary = self.boundary_after(log, &replica.boundary, state);
-        tables.tree.seal(boundary.clone());
+        let flush_point = self.flush_point_after(log, &replica.flush_point, state);
+        tables.tree.seal(flush_point.clone());
         self.directory.run(Some(tasks), tables.flushed())?;
-        Ok(boundary)
+        Ok(flush_point)
     }
 
     /// A boundary after both the log and the tables of a group, at which this node is its only member.
-    fn boundary_after(&self, log: &RecoveredGroup, tables: &Boundary, mut state: State) -> Boundary {
+    fn flush_point_after(&self, log: &RecoveredGroup, tables: &FlushPoint, mut state: State) -> FlushPoint {
         // The new term keeps a rerun from taking old entries for a continuation of these tables.
         let (last, last_term) =
             log.entries.last().map_or((log.first, log.prev_term), |entry| (entry.index, entry.term));
@@ -197,7 +197,7 @@ impl Rewrite<'_> {
         (state.copied, state.hollow) = (true, false);
         // A backup that is under way must not go on over rows that may be lost.
         state.tenure.pins = Default::default();
-        Boundary { index, term, state: state.encode() }
+        FlushPoint { index, term, state: state.encode() }
     }
 }
 
@@ -216,11 +216,12 @@ impl Tables<'_> {
     async fn apply(&self, tail: &[Entry]) -> Result<(State, (LogIndex, Term), Option<Halt>), RecoveryError> {
         let mut halted: Option<Halt> = None;
         loop {
-            let boundary = self.tree.flushed();
-            let mut apply = Apply::open(self.tree.clone(), &boundary, Lanes::default(), self.spawner.clone())
-                .map_err(|error| RecoveryError::State(self.group, error))?;
+            let flush_point = self.tree.flushed();
+            let mut apply =
+                Apply::open(self.tree.clone(), &flush_point, Lanes::default(), self.spawner.clone())
+                    .map_err(|error| RecoveryError::State(self.group, error))?;
             let end = halted.as_ref().map(|halt| halt.index);
-            let entries = tail.iter().skip_while(|entry| entry.index <= boundary.index);
+            let entries = tail.iter().skip_while(|entry| entry.index <= flush_point.index);
             let entries = entries.take_while(|entry| end.is_none_or(|end| entry.index < end));
             match replay_all(self.disk, self.engine, &mut apply, entries).await {
                 Ok(()) => return Ok((apply.state().clone(), apply.applied(), halted)),
@@ -270,10 +271,10 @@ fn accept_halt(group: GroupId, halt: Halt) -> Result<Halt, RecoveryError> {
     }
 }
 
-/// Replaces all that the log knows of a group, including any loss, by an empty log after `boundary`.
-pub(super) fn restart_log(wal: &mut Wal, group: GroupId, home: HomeEpoch, boundary: &Boundary) {
-    let hard_state = HardState { term: boundary.term, vote: 0, commit: boundary.index };
-    wal.adopt(group, HomeEpoch(home.0 + 1), hard_state, boundary.index.next(), boundary.term);
+/// Replaces all that the log knows of a group, including any loss, by an empty log after `flush_point`.
+pub(super) fn restart_log(wal: &mut Wal, group: GroupId, home: HomeEpoch, flush_point: &FlushPoint) {
+    let hard_state = HardState { term: flush_point.term, vote: 0, commit: flush_point.index };
+    wal.adopt(group, HomeEpoch(home.0 + 1), hard_state, flush_point.index.next(), flush_point.term);
     wal.adopted(group);
 }
 

@@ -8,7 +8,7 @@ use pinion_state::transaction::{AppendedRows, LentRows, TransactionId};
 use pinion_state::{BatchBuf, Key, Replies, ReplyError, ScanPosition};
 
 use super::{Claim, KeySet, Stage};
-use crate::group::waiting::Place;
+use crate::group::waiting::BatchLocation;
 use crate::group::{Group, Moment};
 
 impl Claim {
@@ -129,7 +129,9 @@ impl Group {
         self.submit_record(record, moment.mono, out);
         self.propose(moment, out);
         match self.last_place {
-            Place::Entry { base, .. } if self.last_batch() == number && self.pending.is_empty() => Some(base),
+            BatchLocation::Entry { base, .. } if self.last_batch() == number && self.pending.is_empty() => {
+                Some(base)
+            }
             _ => None,
         }
     }

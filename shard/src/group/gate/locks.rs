@@ -7,7 +7,7 @@ use pinion_state::operation::transaction::{
     self, Commit, Decide, Decoded, Fetch, FetchRange, Grant, Lock, Outcome, Prepare, Release, Renew, Resolve,
     Verdict,
 };
-use pinion_state::transaction::{LockStatus, Standing, TransactionId};
+use pinion_state::transaction::{LockStatus, RecordState, TransactionId};
 use pinion_state::{Batch, BatchBuf, Kind, Prepared, Replies, Reply, ReplyError, ReplyTo, ScanPosition};
 use pinion_wal::LogIndex;
 
@@ -60,7 +60,7 @@ impl Group {
             let id = claim.owner.filter(|id| *id != super::steps::OWNER)?;
             let (state, primary) = match (&claim.stage, self.machine.apply.state().transactions.open.get(&id))
             {
-                (_, Some(Standing::Prepared { primary, .. })) => ("prepared", Some(*primary)),
+                (_, Some(RecordState::Prepared { primary, .. })) => ("prepared", Some(*primary)),
                 (Stage::Logged { .. }, _) => ("committing", None),
                 (Stage::Granted { .. }, _) => ("running", None),
                 _ => ("waiting", None),
@@ -200,7 +200,7 @@ impl Group {
     fn verdict(&self, id: &TransactionId, started: Timestamp) -> Verdict {
         let transactions = &self.machine.apply.state().transactions;
         match transactions.open.get(id) {
-            Some(Standing::Committed { at, .. }) => Verdict::Committed(*at),
+            Some(RecordState::Committed { at, .. }) => Verdict::Committed(*at),
             _ if self.gate.claims.iter().any(|claim| claim.owner == Some(*id)) => Verdict::Undecided,
             _ if transactions.forgotten >= started => Verdict::Forgotten,
             _ => Verdict::Aborted,
@@ -273,8 +273,8 @@ impl Group {
         let is_outdated = !self.machine.apply.state().tenure.serves(request.epoch);
         let lost = lost.or(is_outdated.then_some(pinion_state::Displaced::REFUSAL));
         // Without disk space or a clock, no timestamp will come.
-        if let Some(error) =
-            lost.or(moment.refuse.filter(|_| request.wants_timestamp && !moment.word.issues(moment.mono)))
+        if let Some(error) = lost
+            .or(moment.refuse.filter(|_| request.wants_timestamp && !moment.allocator.issues(moment.mono)))
         {
             claim.refuse(error, out);
             return Some(false);

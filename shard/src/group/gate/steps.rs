@@ -4,7 +4,7 @@
 //! judged either before the step is proposed or after it is applied.
 
 use pinion_io::{Mono, planted};
-use pinion_state::apply::Step;
+use pinion_state::apply::HandOverStep;
 use pinion_state::encoding::to_json;
 use pinion_state::transaction::TransactionId;
 use pinion_state::{Control, Displaced, Prepared, Replies, ReplyTo, State};
@@ -47,7 +47,7 @@ impl Group {
 
     /// Proposes a step if its lock is held and nothing else is in flight. Its timestamp and its time
     /// lie above those of `floor` (S6). Returns whether it did.
-    pub fn propose_step(&mut self, step: &Step, floor: Option<&State>, moment: &Moment<'_>) -> bool {
+    pub fn propose_step(&mut self, step: &HandOverStep, floor: Option<&State>, moment: &Moment<'_>) -> bool {
         let is_own =
             |claim: &Claim| claim.owner == Some(OWNER) && matches!(claim.stage, Stage::Granted { .. });
         let Some(at) = self.gate.claims.iter().position(is_own) else { return false };

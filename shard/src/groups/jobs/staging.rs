@@ -43,11 +43,11 @@ pub(in crate::groups) struct Staging {
 
 async fn make(tree: Tree, disk: Disk, checkpoint: Checkpoint) -> Result<(), CheckpointError> {
     let dir = checkpoint.dir();
-    let boundary = match tree.checkpoint(&dir).await {
+    let flush_point = match tree.checkpoint(&dir).await {
         Err(CheckpointError::Exists(_)) => return Ok(disk.sync_dir("").await?),
         made => made?,
     };
-    let fence = State::decode(&boundary.state).ok().and_then(|state| state.tenure.fence);
+    let fence = State::decode(&flush_point.state).ok().and_then(|state| state.tenure.fence);
     if fence.is_some_and(|fence| fence.job == checkpoint.job) {
         return Ok(());
     }

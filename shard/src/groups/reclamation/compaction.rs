@@ -61,7 +61,7 @@ impl Reclaimer {
         let (bytes, grown) =
             (self.seen.bytes - self.reclaimed_bytes, apply.garbage().bytes - self.seen.bytes);
         let part = match grown {
-            _ if env.peers.register.is_short_of_space() => GARBAGE_PART_SHORT,
+            _ if env.peers.cluster_view.is_short_of_space() => GARBAGE_PART_SHORT,
             0 => GARBAGE_PART_IDLE,
             _ => GARBAGE_PART_BUSY,
         };

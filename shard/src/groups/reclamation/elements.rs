@@ -335,7 +335,7 @@ impl Sweeper {
 mod tests {
     use pinion_io::disk::{Disk, block_on, run_until};
     use pinion_io::task::Tasks;
-    use pinion_lsm::{Boundary, Cache, Cell, Engine, TreeId};
+    use pinion_lsm::{Cache, Cell, Engine, FlushPoint, TreeId};
     use pinion_testkit::disk::{Faults, SimDisk};
     use pinion_wal::LogIndex;
 
@@ -366,7 +366,7 @@ mod tests {
             swept_ms: 0,
         };
         let early = sweeper();
-        tree.seal(Boundary { index: LogIndex(1), ..Boundary::default() });
+        tree.seal(FlushPoint { index: LogIndex(1), ..FlushPoint::default() });
         for second in 1..10 {
             engine.tick(Mono(0).plus_millis(second * 1_000));
             assert!(run_until(&disk, &mut sim, Some(&mut tasks), std::future::pending::<()>()).is_err());

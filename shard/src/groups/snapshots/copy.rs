@@ -13,7 +13,7 @@ use pinion_io::disk::{Access, AlignedBuf, Disk, DiskError, FileId};
 use pinion_io::task::Signal;
 use pinion_lsm::copy::{CopiedFile, contents, directories, hold_keys};
 use pinion_lsm::{CheckpointError, Ingestion, KeyRange, OpenError, Tree, remove_all};
-use pinion_state::limits::{PIECE_AGAIN_MS, PIECE_PATIENCE_MS, PIECES_AHEAD};
+use pinion_state::limits::{PIECE_AGAIN_MS, PIECE_TIMEOUT_MS, PIECES_AHEAD};
 
 use crate::consensus::peer::{Piece, Snapshot};
 
@@ -54,7 +54,7 @@ impl From<CheckpointError> for Abandoned {
 }
 
 /// What the task wants, and what has come.
-pub(super) struct Desk {
+pub(super) struct CopyState {
     asked: RefCell<VecDeque<Asked>>,
     stirred: Signal,
     /// When something came that was wanted, or was wanted first.
@@ -73,7 +73,7 @@ struct Asked {
     bytes: Option<Bytes>,
 }
 
-impl Desk {
+impl CopyState {
     pub fn new(now: Mono) -> Self {
         Self {
             asked: RefCell::default(),
@@ -118,7 +118,7 @@ impl Desk {
             asked.piece
         });
         let due = due.collect();
-        if now > self.heard.get().plus_millis(PIECE_PATIENCE_MS) {
+        if now > self.heard.get().plus_millis(PIECE_TIMEOUT_MS) {
             self.give_up();
         }
         due
@@ -175,7 +175,7 @@ pub(super) async fn take(
     dir: String,
     snapshot: Snapshot,
     piece_bytes: u32,
-    desk: &Desk,
+    desk: &CopyState,
 ) -> Result<Ingestion, Abandoned> {
     remove_all(&disk, &dir).await?;
     let copied = async {
@@ -209,7 +209,7 @@ struct Copy<'a> {
     disk: &'a Disk,
     dir: &'a str,
     piece_bytes: u32,
-    desk: &'a Desk,
+    desk: &'a CopyState,
 }
 
 impl Copy<'_> {

@@ -192,9 +192,9 @@ const STALE_MS: u64 = 1_000;
 async fn make(tree: Tree, disk: Disk, group: GroupId) -> Result<Checkpoint, CheckpointError> {
     let dir = dir_of(GIVEN, group);
     remove_all(&disk, &dir).await?;
-    let boundary = tree.checkpoint(&dir).await?;
+    let flush_point = tree.checkpoint(&dir).await?;
     let (manifest, files) = contents(&disk, &dir, tree.id()).await?;
-    let point = LogPoint { index: boundary.index, term: boundary.term };
+    let point = LogPoint { index: flush_point.index, term: flush_point.term };
     Ok(Checkpoint { snapshot: Snapshot { point, manifest }, files, has_given_pieces: false })
 }
 

@@ -5,20 +5,20 @@ use std::rc::Rc;
 use pinion_io::disk::BLOCK_BYTES;
 use pinion_io::task::{Class, Join};
 use pinion_io::{Mono, planted};
-use pinion_lsm::{Boundary, FlushState, Ingestion, KeyRange};
+use pinion_lsm::{FlushPoint, FlushState, Ingestion, KeyRange};
 use pinion_state::limits::{
     PIECES_PER_SECOND_MIN, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_PAUSE_MS, SNAPSHOTS_TAKEN_MAX,
 };
 use pinion_state::{CATALOG_GROUP, Lanes, ReplicaId, ReplyError, State};
 use raft::eraftpb::Message;
 
-use super::copy::{Abandoned, Desk, take};
+use super::copy::{Abandoned, CopyState, take};
 use super::repair::Repair;
 use super::{Snapshots, tell};
 use crate::consensus::peer::{Notice, Part, Piece, Snapshot};
 use crate::consensus::storage::LogPoint;
 use crate::directory::snapshots::{TAKEN, dir_of};
-use crate::directory::vacant::hollow_boundary;
+use crate::directory::vacant::hollow_flush_point;
 use crate::group::{Event, Group};
 use crate::groups::env::{Env, Flight};
 
@@ -47,7 +47,7 @@ pub(super) struct Copying {
     snapshot: Snapshot,
     /// The leader outran the copy before this one. At the same rate, it would do so again and again.
     is_repeated: bool,
-    desk: Rc<Desk>,
+    desk: Rc<CopyState>,
     task: Join<Result<Ingestion, Abandoned>>,
 }
 
@@ -127,7 +127,7 @@ impl Snapshots {
         }
         match &self.takes {
             Takes::Nothing if copies < SNAPSHOTS_TAKEN_MAX && env.wal.writable().is_ok() => {
-                let desk = Rc::new(Desk::new(env.now.mono));
+                let desk = Rc::new(CopyState::new(env.now.mono));
                 let (tree, disk) = (group.machine.apply.tree().clone(), env.disk.clone());
                 let lends = !self.distrusts_rows && !group.needs_repair();
                 let (dir, shared) = (dir_of(TAKEN, group.id), desk.clone());
@@ -198,9 +198,9 @@ impl Snapshots {
     fn enter(&mut self, group: &mut Group, from: ReplicaId, snapshot: Snapshot, ingestion: Ingestion) {
         let (node, apply, point) = (&group.node, &group.machine.apply, snapshot.point);
         let flush = apply.tree().flush_state();
-        let boundary = ingestion.boundary();
-        let is_point = (boundary.index, boundary.term) == (point.index, point.term);
-        let state = State::decode(&boundary.state).ok().filter(|_| is_point);
+        let flush_point = ingestion.flush_point();
+        let is_point = (flush_point.index, flush_point.term) == (point.index, point.term);
+        let state = State::decode(&flush_point.state).ok().filter(|_| is_point);
         // A flush that pauses may wait for the space that the snapshot takes.
         let is_stuck = matches!(flush, FlushState::Paused(_) | FlushState::Over);
         let is_wanted = !group.state.is_stopped() && !node.is_leader() && gains_by(group, point);
@@ -217,7 +217,7 @@ impl Snapshots {
         group.forget_rows(ReplyError::TryAgain);
         group.machine.apply.tree().set_pins(state.pins());
         group.state.handle(Event::InstallBegan);
-        ingestion.enter(Boundary { index: point.index, term: point.term, state: state.encode() });
+        ingestion.enter(FlushPoint { index: point.index, term: point.term, state: state.encode() });
         self.takes = Takes::Entering(from, point);
     }
 
@@ -235,8 +235,8 @@ impl Snapshots {
             return;
         }
         group.forget_rows(ReplyError::TryAgain);
-        let boundary = hollow_boundary(kept, Some(configuration));
-        group.machine.apply.tree().excise(KeyRange { from: &[], to: None }, boundary);
+        let flush_point = hollow_flush_point(kept, Some(configuration));
+        group.machine.apply.tree().excise(KeyRange { from: &[], to: None }, flush_point);
         group.state.handle(Event::InstallBegan);
         self.takes = Takes::Entering(from, kept);
     }
@@ -273,22 +273,22 @@ impl Snapshots {
         from: ReplicaId,
         point: LogPoint,
     ) -> Option<Message> {
-        let boundary = group.machine.apply.tree().flushed();
-        if group.log.flights > 0 || boundary.index < point.index {
+        let flush_point = group.machine.apply.tree().flushed();
+        if group.log.flights > 0 || flush_point.index < point.index {
             self.takes = Takes::Restarting(from, point);
             return None;
         }
         let lanes = Lanes::new(env.options.lanes).expect("a number of lanes that exists");
         let repairs = group.needs_repair() && !group.state.is_vacated();
         let apply = &mut group.machine.apply;
-        *apply = apply.reopen(&boundary, lanes).expect("it was read before");
+        *apply = apply.reopen(&flush_point, lanes).expect("it was read before");
         group.state.handle(Event::Installed { is_empty: apply.state().hollow });
         let founded = || env.layout.first_configuration(group.id);
         group.configuration = apply.state().configuration.clone().unwrap_or_else(founded);
         group.node.restart(point, group.configuration.to_raft());
-        env.peers.register.note_level(group.configuration.members.level);
+        env.peers.cluster_view.note_level(group.configuration.members.level);
         if group.id == CATALOG_GROUP {
-            env.peers.register.publish(&group.configuration.members);
+            env.peers.cluster_view.publish(&group.configuration.members);
         }
         group.log.flushed = point.index;
         group.node.set_rank(group.rank());

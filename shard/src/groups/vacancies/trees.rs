@@ -149,8 +149,8 @@ impl Groups {
         self.vacancies
             .insert(id, if planted::is("vacancy-forgets-log") { Remains::default() } else { remains });
         self.vacancies.take_notice(*notice);
-        if let Sleep::Following(pulse) = sleep {
-            self.vacancies.sleep(id, pulse);
+        if let Sleep::Following(liveness) = sleep {
+            self.vacancies.sleep(id, liveness);
         }
         self.vacancies.trees.work.insert(id, Work { after, ..Work::default() });
         self.env.view.next_look = Some(self.env.now.mono);

@@ -2,7 +2,7 @@
 
 use pinion_state::catalog::settings::Kind;
 use pinion_state::catalog::{Catalog, Phase, Refusal, Request};
-use pinion_state::layout::{Founding, Wanted};
+use pinion_state::layout::{Bootstrap, Wanted};
 use pinion_state::members::{Level, Members};
 use pinion_state::{ClusterId, Layout, NodeId, ReplicaId};
 
@@ -21,8 +21,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let founding = Founding::alone(ClusterId(1), NodeId(1));
-        let catalog = Catalog::founded(&Layout::found(&Wanted { cores: 1, groups: Some(1), founding }));
+        let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
+        let catalog = Catalog::founded(&Layout::found(&Wanted { cores: 1, groups: Some(1), bootstrap }));
         let replicas = (1..=4).map(|node| ReplicaId::new(NodeId(node), 1)).collect();
         let members = Members { replicas, level: Level::OPERATIONS, ..Members::default() };
         Self { scheduler: Scheduler::default(), catalog, members, now_ms: 1 << 40 }

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use pinion_io::planted;
-use pinion_lsm::{Boundary, CheckpointError, Ingestion, KeyRange, Tree, TreeId};
+use pinion_lsm::{CheckpointError, FlushPoint, Ingestion, KeyRange, Tree, TreeId};
 use serde::{Deserialize, Serialize};
 
 use super::store::Store;
@@ -20,13 +20,13 @@ use super::{Apply, Halt, HaltCause, State, Waiting};
 use crate::catalog::{Checkpoint, joined, without};
 use crate::census::Census;
 use crate::replicated::Fence;
-use crate::transaction::Standing;
+use crate::transaction::RecordState;
 use crate::{Batch, BoxFuture, Control, Header, Kind, RangeId};
 
 /// What a hand-over logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
-pub enum Step {
+pub enum HandOverStep {
     /// The source stops serving.
     Fence(Fence),
     /// The target takes the slots. `state` is that of the source under its fence.
@@ -63,7 +63,7 @@ enum TreeChange {
     Excise(Vec<(Vec<u8>, Vec<u8>)>),
 }
 
-impl Step {
+impl HandOverStep {
     /// The step that an entry consists of, if it is one.
     pub fn of_entry(entry: &[u8]) -> Option<Self> {
         Header::peek_kind(entry).filter(|kind| *kind == Kind::Control)?;
@@ -88,15 +88,15 @@ impl Step {
 pub fn ingest(tree: Tree, checkpoint: Checkpoint) -> BoxFuture<'static, Result<Ingestion, CheckpointError>> {
     Box::pin(async move {
         let (dir, source) = (checkpoint.dir(), TreeId(checkpoint.source));
-        let spans_of = |boundary: &Boundary| {
-            let tenure = State::decode(&boundary.state).ok()?.tenure;
+        let spans_of = |flush_point: &FlushPoint| {
+            let tenure = State::decode(&flush_point.state).ok()?.tenure;
             let fence = tenure.fence.as_ref().filter(|fence| fence.job == checkpoint.job)?;
             Some(tenure.spans(&fence.slots))
         };
         let ingestion =
-            tree.ingest_local(&dir, source, |boundary| spans_of(boundary).unwrap_or_default()).await?;
+            tree.ingest_local(&dir, source, |flush_point| spans_of(flush_point).unwrap_or_default()).await?;
         // Only a checkpoint under the fence has the rows that all replicas agree on.
-        match spans_of(ingestion.boundary()) {
+        match spans_of(ingestion.flush_point()) {
             Some(_) => Ok(ingestion),
             None => Err(CheckpointError::Missing { dir, tree: source }),
         }
@@ -114,15 +114,17 @@ impl Store {
         (self.state.owned().is_empty() || (0..=u8::MAX).all(is_alike)).then_some((source, slots))
     }
 
-    fn awaited_by(&self, step: &Step) -> Option<Awaited> {
+    fn awaited_by(&self, step: &HandOverStep) -> Option<Awaited> {
         match *step {
-            Step::Adopt { job, source, ref state }
+            HandOverStep::Adopt { job, source, ref state }
                 if self.handing.ingestion.as_ref().is_none_or(|(ready, _)| *ready != job) =>
             {
                 let checkpoint = Checkpoint { job, source, target: self.tree.id().0 };
                 self.adoptable(job, state).map(|_| Awaited::Rows(checkpoint))
             }
-            Step::Release { job, ref slots } if !slots.is_empty() && self.handing.checkpointed < job => {
+            HandOverStep::Release { job, ref slots }
+                if !slots.is_empty() && self.handing.checkpointed < job =>
+            {
                 self.state.tenure.fence.as_ref().map(|_| Awaited::Checkpoint)
             }
             _ => None,
@@ -133,24 +135,25 @@ impl Store {
     pub(super) fn take_step(&mut self, step: &[u8]) -> Result<(), HaltCause> {
         let tenure = &mut self.state.tenure;
         match serde_json::from_slice(step).map_err(|_| HaltCause::UnknownControl)? {
-            Step::Fence(fence) => {
+            HandOverStep::Fence(fence) => {
                 let mut open = self.state.transactions.open.values();
-                let has_prepared = open.any(|standing| matches!(standing, Standing::Prepared { .. }));
+                let has_prepared =
+                    open.any(|record_state| matches!(record_state, RecordState::Prepared { .. }));
                 if !tenure.has_finished(fence.job) && (!has_prepared || planted::is("prepare-left-behind")) {
                     tenure.fence.get_or_insert(fence);
                 }
             }
-            Step::Adopt { job, state, .. } => match self.adoptable(job, &state) {
+            HandOverStep::Adopt { job, state, .. } => match self.adoptable(job, &state) {
                 Some((source, slots)) => self.adopt(job, source, &slots)?,
                 None => self.refuse(job),
             },
-            Step::Abandon { job } => self.refuse(job),
-            Step::Release { job, slots } if tenure.epoch < job => {
+            HandOverStep::Abandon { job } => self.refuse(job),
+            HandOverStep::Release { job, slots } if tenure.epoch < job => {
                 let (spans, kept) = (tenure.spans(&slots), without(&self.state.slots(), &slots));
                 self.handing.change = (!slots.is_empty()).then_some(TreeChange::Excise(spans));
                 self.change_range(job, &kept);
             }
-            Step::Release { .. } => {}
+            HandOverStep::Release { .. } => {}
         }
         Ok(())
     }
@@ -205,7 +208,7 @@ impl Apply {
     #[doc(hidden)]
     pub fn awaited(&self) -> Option<Awaited> {
         let Some(Waiting::Step(_, step)) = self.submitted.front() else { return None };
-        let is_next = self.reading.is_none() && self.line.is_empty() && self.halted.is_none();
+        let is_next = self.reading.is_none() && self.reorder_buffer.is_empty() && self.halted.is_none();
         self.store.awaited_by(step).filter(|_| is_next && !self.is_held())
     }
 
@@ -213,12 +216,12 @@ impl Apply {
     #[inline]
     pub(super) fn end_step(&mut self) {
         let Some(change) = self.store.handing.change.take() else { return };
-        let boundary = self.boundary(self.store.state.clone());
+        let flush_point = self.flush_point(self.store.state.clone());
         match change {
-            TreeChange::Ingest(ingestion) => ingestion.enter(boundary),
+            TreeChange::Ingest(ingestion) => ingestion.enter(flush_point),
             TreeChange::Excise(spans) => {
                 let ranges: Vec<_> = spans.iter().map(|(from, to)| KeyRange { from, to: Some(to) }).collect();
-                self.tree().excise_all(&ranges, boundary);
+                self.tree().excise_all(&ranges, flush_point);
             }
         }
     }
@@ -239,11 +242,11 @@ impl Apply {
 
     /// The step that adopts the rows of a checkpoint, and the state of their source, if they are ready.
     #[doc(hidden)]
-    pub fn adoption(&self, checkpoint: Checkpoint) -> Option<(Step, State)> {
+    pub fn adoption(&self, checkpoint: Checkpoint) -> Option<(HandOverStep, State)> {
         let (_, ingestion) =
             self.store.handing.ingestion.as_ref().filter(|_| self.has_rows_of(checkpoint.job))?;
-        let source = State::decode(&ingestion.boundary().state).ok()?;
-        Some((Step::adopting(checkpoint, &source), source))
+        let source = State::decode(&ingestion.flush_point().state).ok()?;
+        Some((HandOverStep::adopting(checkpoint, &source), source))
     }
 
     /// The fence whose checkpoint this replica has yet to make.

@@ -6,7 +6,7 @@
 
 use pinion_lsm::{Get, Hint, Timestamp, Tree};
 
-use super::Place;
+use super::MetadataKey;
 use crate::command::operation::{Operation, entry_name_of};
 use crate::encoding::row::Row;
 use crate::{Key, Keyspace};
@@ -14,7 +14,7 @@ use crate::{Key, Keyspace};
 /// The progress of one command's prefetch.
 pub(crate) struct Prefetch<'a> {
     /// The metadata row, and later the member's row.
-    pub place: Place,
+    pub place: MetadataKey,
     hint: Hint,
     /// Whether all memory of `place` has been requested.
     is_requested: bool,
@@ -28,7 +28,7 @@ impl<'a> Prefetch<'a> {
     /// Begins to prefetch the metadata row of a key.
     #[inline]
     pub fn of_key(tree: &Tree, keyspace: Keyspace, key: &Key<'_>) -> Self {
-        Self::of_place(tree, Place::new(keyspace, key))
+        Self::of_place(tree, MetadataKey::new(keyspace, key))
     }
 
     /// Begins to prefetch the first rows of an operation, if it works on a collection.
@@ -39,7 +39,7 @@ impl<'a> Prefetch<'a> {
     }
 
     #[inline]
-    fn of_place(tree: &Tree, place: Place) -> Self {
+    fn of_place(tree: &Tree, place: MetadataKey) -> Self {
         tree.prefetch_slot(place.hash);
         Self { place, hint: Hint::default(), is_requested: false, member: None, only_key: None }
     }
@@ -57,12 +57,12 @@ impl<'a> Prefetch<'a> {
     /// Returns false if the collection has no element rows, or if its metadata row is not in memory.
     #[inline(never)]
     fn begin_member(&mut self, tree: &Tree, member: &[u8]) -> bool {
-        let Place { row, hash } = &self.place;
+        let MetadataKey { row, hash } = &self.place;
         let found =
             tree.get(row, *hash, Timestamp::MAX, |_, cell| Row::decode(cell.bytes()).ok()?.generation);
         let Get::Found(Some(generation)) = found else { return false };
         let row = row.element(generation, &entry_name_of(member));
-        self.place = Place { hash: Tree::hash(&row), row };
+        self.place = MetadataKey { hash: Tree::hash(&row), row };
         tree.prefetch_slot(self.place.hash);
         (self.hint, self.is_requested) = (Hint::default(), false);
         true

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 use pinion_lsm::{Cell, Get, OwnedCell, Probe, Snapshot, Timestamp};
 
-use super::store::Place;
+use super::store::MetadataKey;
 use super::streamed::StreamedReplies;
 use super::{Apply, Prefetch, live};
 use crate::command::execute::Env;
@@ -348,7 +348,7 @@ impl Apply {
         let is_block = operation.is_some_and(|operation| operation.is_block());
         let mut positions = Vec::new();
         let mut check = |key: Key<'_>| {
-            let Place { row, hash } = Place::new(keyspace, &key);
+            let MetadataKey { row, hash } = MetadataKey::new(keyspace, &key);
             let expires = |at, cell: Cell<'_>| match live(at, cell, Timestamp::ZERO, times_ms.start) {
                 Ok(Some(row)) => {
                     row.expired(times_ms.end)

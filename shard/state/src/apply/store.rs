@@ -35,12 +35,12 @@ use crate::{Command, Control, Key, RangeId, Reply, ReplyError, RowKey, RowKind, 
 const ROW_COST_BYTES: usize = 512;
 
 /// The encoded key of a metadata row, with its hash.
-pub(crate) struct Place {
+pub(crate) struct MetadataKey {
     pub row: RowKey,
     pub hash: u64,
 }
 
-impl Place {
+impl MetadataKey {
     #[inline]
     pub fn new(keyspace: Keyspace, key: &Key<'_>) -> Self {
         let row = key.row(keyspace, RowKind::Metadata);
@@ -190,10 +190,10 @@ impl Store {
 
     /// The row of a single-row command.
     #[inline]
-    pub fn place_of(&self, work: &Work<'_>, env: &Env) -> Option<Place> {
+    pub fn place_of(&self, work: &Work<'_>, env: &Env) -> Option<MetadataKey> {
         let Work::Program(Program::Command(command)) = work else { return None };
         let Footprint::One { key, .. } = command.footprint() else { return None };
-        Some(Place::new(self.state.databases.stored(env.keyspace), &key))
+        Some(MetadataKey::new(self.state.databases.stored(env.keyspace), &key))
     }
 
     /// The context of a logged program.
@@ -244,7 +244,7 @@ impl Store {
     pub fn perform(
         &mut self,
         work: &Work<'_>,
-        place: Option<&Place>,
+        place: Option<&MetadataKey>,
         only_key: Option<&Key<'_>>,
         env: &Env,
         answer: impl FnOnce(Reply<'_>),
@@ -266,7 +266,7 @@ impl Store {
     fn single_row(
         &mut self,
         command: &Command<'_>,
-        place: &Place,
+        place: &MetadataKey,
         env: &Env,
         answer: impl FnOnce(Reply<'_>),
     ) -> Result<Performed, HaltCause> {
@@ -513,7 +513,7 @@ impl Store {
             }
             Control::PutRow { key, value } => {
                 let cell = if value.is_empty() { Cell::Tombstone } else { Cell::Inline(value) };
-                let place = Place::new(SYSTEM_KEYSPACE, &key);
+                let place = MetadataKey::new(SYSTEM_KEYSPACE, &key);
                 self.write(&place.row, place.hash, env.at, cell);
             }
             Control::Reap { .. } => unreachable!("it is decoded as a program"),
@@ -554,11 +554,11 @@ impl Store {
     /// about older versions. WATCH also sees tombstones and flushed rows, so the flushed safe point
     /// decides about those.
     pub(super) fn release_garbage(&mut self) {
-        let boundary = self.tree.flushed();
-        let flushed = State::decode(&boundary.state).expect("it was decoded at open, or encoded since");
+        let flush_point = self.tree.flushed();
+        let flushed = State::decode(&flush_point.state).expect("it was decoded at open, or encoded since");
         let is_eager = planted::is("garbage-released-before-flush");
         let horizon = if is_eager { self.state.safe_point } else { flushed.safe_point };
-        self.flushed = boundary.index;
+        self.flushed = flush_point.index;
         self.streamed.expire(self.state.time_ms);
         self.tree.set_pins(self.state.pins().filter(|_| !planted::is("pins-ignored")));
         self.tree.set_tombstone_horizon(horizon);

@@ -382,12 +382,12 @@ fn rows_fetched_ahead_are_bounded_in_bytes() {
     replica.apply.submit(entry(replica.next_index().0, 1_000, 0, &commands)).expect("it is the next");
     let mut most = 0;
     while replica.run_once().expect("it can be executed") || replica.step_disk() || !replica.apply.is_idle() {
-        most = most.max(replica.apply.line.held_bytes());
+        most = most.max(replica.apply.reorder_buffer.held_bytes());
     }
     assert_eq!(replica.take_replies().len(), 100);
     // A command that started early and found no room reads its row again.
     assert!((100..110).contains(&replica.apply.metrics().fetched));
-    assert_eq!(replica.apply.line.held_bytes(), 0, "all were used");
+    assert_eq!(replica.apply.reorder_buffer.held_bytes(), 0, "all were used");
     assert!((1 << 20..=17 << 20).contains(&most), "{most} bytes were held");
 }
 
@@ -585,13 +585,13 @@ fn answers_that_wait_are_bounded_in_bytes() {
     replica.apply.submit(entry(replica.next_index().0, 1_000, 0, &commands)).expect("it is the next");
     let mut most = 0;
     while replica.run_once().expect("it can be executed") || replica.step_disk() || !replica.apply.is_idle() {
-        most = most.max(replica.apply.line.held_bytes());
+        most = most.max(replica.apply.reorder_buffer.held_bytes());
     }
     let replies = replica.take_replies();
     assert_eq!(replies.len(), 101);
     assert!(replies[1..].iter().all(|(_, reply)| *reply == OwnedReply::Bulk(value.clone())));
     assert!((1 << 20..=17 << 20).contains(&most), "{most} bytes were held");
-    assert_eq!(replica.apply.line.held_bytes(), 0);
+    assert_eq!(replica.apply.reorder_buffer.held_bytes(), 0);
 }
 
 /// LCS of rows in memory and on the disk, answered at once and in slices; too long a string is not even copied.

@@ -294,8 +294,8 @@ impl Catalog {
             Progress::Located { job, voters, members_version } => {
                 let Some(job) = jobs.get_mut(&job).filter(|job| job.phase == Phase::Planned) else { return };
                 for group in job.groups() {
-                    let founding = Some(voters.clone());
-                    let new = GroupRecord { slots: 0..0, epoch: FIRST_EPOCH, changed_ms: now_ms, founding };
+                    let bootstrap = Some(voters.clone());
+                    let new = GroupRecord { slots: 0..0, epoch: FIRST_EPOCH, changed_ms: now_ms, bootstrap };
                     groups.entry(group).or_insert(new);
                 }
                 (job.voters, job.members_version) = (Some(voters), Some(members_version));
@@ -368,12 +368,12 @@ mod tests {
 
     use super::*;
     use crate::catalog::Delta;
-    use crate::layout::{Founding, Wanted};
+    use crate::layout::{Bootstrap, Wanted};
     use crate::{ClusterId, Layout, ReplicaId};
 
     fn founded() -> (Catalog, Members) {
-        let founding = Founding::alone(ClusterId(1), NodeId(1));
-        let layout = Layout::found(&Wanted { cores: 1, groups: Some(2), founding });
+        let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
+        let layout = Layout::found(&Wanted { cores: 1, groups: Some(2), bootstrap });
         let replicas = (1..=4).map(|node| ReplicaId::new(NodeId(node), 1)).collect();
         (Catalog::founded(&layout), Members { replicas, level: Level::OPERATIONS, ..Members::default() })
     }

@@ -104,7 +104,7 @@ pub fn open<'a>(disk: &'a Disk, wanted: &'a Wanted) -> BoxFuture<'a, Result<Layo
         }
         let stored = layout.rule(crate::FIRST_DATA_GROUP).factor;
         if let Some(wanted) =
-            wanted.founding.replication_factor.map(usize::from).filter(|factor| *factor != stored)
+            wanted.bootstrap.replication_factor.map(usize::from).filter(|factor| *factor != stored)
         {
             return Err(LayoutError::Factor { stored, wanted });
         }

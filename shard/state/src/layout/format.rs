@@ -269,8 +269,8 @@ mod tests {
     #[test]
     fn a_placement_is_golden_and_comes_back() {
         let mut wanted = wanted(2, Some(3));
-        wanted.founding.founders.extend((1..=3).map(|ahead| NodeId(wanted.founding.node.0 + ahead)));
-        wanted.founding.placement = vec![VoterSet(0b0111), VoterSet(0b1101)];
+        wanted.bootstrap.founders.extend((1..=3).map(|ahead| NodeId(wanted.bootstrap.node.0 + ahead)));
+        wanted.bootstrap.placement = vec![VoterSet(0b0111), VoterSet(0b1101)];
         let layout = Layout::found(&wanted);
         let bytes = encode(&layout);
         assert_eq!([bytes[12], bytes[16], bytes[55], bytes[80], bytes[81]], [106, 2, 2, 7, 13]);
@@ -282,13 +282,13 @@ mod tests {
     /// A founder of a cluster on 2 cores. Group 16 is retired, 17 is being retired, and 19 and 20 are new.
     fn with_homes() -> Layout {
         let mut wanted = wanted(2, Some(3));
-        wanted.founding.founders.extend([NodeId(2), NodeId(3)]);
-        wanted.founding.placement = vec![VoterSet(0b111)];
-        let founding = Some(crate::membership::Voters { nodes: vec![1, 3], is_pinned: true });
-        let home = |group, is_live, founding| Some(Home { group, core: 1, is_live, founding });
+        wanted.bootstrap.founders.extend([NodeId(2), NodeId(3)]);
+        wanted.bootstrap.placement = vec![VoterSet(0b111)];
+        let bootstrap = Some(crate::membership::Voters { nodes: vec![1, 3], is_pinned: true });
+        let home = |group, is_live, bootstrap| Some(Home { group, core: 1, is_live, bootstrap });
         Layout::found(&wanted)
-            .with_home(GroupId(20), home(20, false, founding.clone()), 9)
-            .with_home(GroupId(19), home(19, true, founding), 4)
+            .with_home(GroupId(20), home(20, false, bootstrap.clone()), 9)
+            .with_home(GroupId(19), home(19, true, bootstrap), 4)
             .with_home(GroupId(17), home(17, false, None), 0)
             .with_home(GroupId(16), None, 0)
     }
@@ -312,8 +312,8 @@ mod tests {
             |homes| homes[0].core = 2,
             |homes| homes[0].group = 1,
             |homes| homes[1].group = 17,
-            |homes| homes[2].founding.as_mut().unwrap().nodes.clear(),
-            |homes| homes[2].founding.as_mut().unwrap().nodes.reverse(),
+            |homes| homes[2].bootstrap.as_mut().unwrap().nodes.clear(),
+            |homes| homes[2].bootstrap.as_mut().unwrap().nodes.reverse(),
         ];
         for change in changes {
             let mut layout = with_homes();

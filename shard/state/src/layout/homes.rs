@@ -35,8 +35,8 @@ pub struct Home {
     /// If not, it is being created or retired, and whatever the disk has of it is deleted.
     pub is_live: bool,
     /// Its first voters, unless the cluster was founded with it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founding: Option<Voters>,
+    #[serde(rename = "founding", default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Voters>,
 }
 
 impl Homes {
@@ -55,7 +55,7 @@ impl Homes {
         let fits = |home: &Home| {
             home.group >= FIRST_DATA_GROUP.0
                 && home.core < cores
-                && home.founding.as_ref().is_none_or(is_sound)
+                && home.bootstrap.as_ref().is_none_or(is_sound)
         };
         self.groups.iter().all(fits) && self.groups.is_sorted_by(|one, next| one.group < next.group)
     }
@@ -107,7 +107,7 @@ impl Layout {
                 group: spec.id.0,
                 core: spec.core.0,
                 is_live: true,
-                founding: None,
+                bootstrap: None,
             };
             Homes { catalog_version, groups: self.groups.iter().map(home).collect() }
         };

@@ -16,7 +16,7 @@ pub type TransactionId = [u8; 24];
 
 /// How a transaction stands in a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum RecordState {
     /// The group holds locks until it learns the outcome. In a parallel commit, the primary does so too.
     Prepared {
         /// The group that decides.
@@ -43,15 +43,15 @@ pub struct Open {
     /// The transaction.
     pub id: TransactionId,
     /// How it stands there.
-    pub standing: Standing,
+    pub record_state: RecordState,
 }
 
 /// What a record does to the state.
 #[derive(Debug)]
 pub(crate) enum Update {
-    Insert(TransactionId, Standing),
+    Insert(TransactionId, RecordState),
     /// The group prepares as the primary of these secondaries.
-    Stage(TransactionId, Standing, Vec<GroupId>),
+    Stage(TransactionId, RecordState, Vec<GroupId>),
     /// `is_awaited` says that the coordinators may still ask for these decisions.
     Remove {
         ids: Vec<TransactionId>,
@@ -63,7 +63,7 @@ pub(crate) enum Update {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Records {
-    pub open: BTreeMap<TransactionId, Standing>,
+    pub open: BTreeMap<TransactionId, RecordState>,
     /// The newest commit timestamp among the decisions that were removed while they were awaited.
     pub forgotten: Timestamp,
     /// The secondaries of the transactions that the group has prepared as their primary.
@@ -80,18 +80,19 @@ pub(crate) fn group_id(number: u64) -> GroupId {
 impl Records {
     pub(crate) fn update(&mut self, update: Update) {
         match update {
-            Update::Insert(id, standing) => {
-                self.open.insert(id, standing);
+            Update::Insert(id, record_state) => {
+                self.open.insert(id, record_state);
                 self.staged.remove(&id);
             }
-            Update::Stage(id, standing, secondaries) => {
-                self.open.insert(id, standing);
+            Update::Stage(id, record_state, secondaries) => {
+                self.open.insert(id, record_state);
                 self.staged.insert(id, secondaries);
             }
             Update::Remove { ids, is_awaited } => {
                 for id in ids {
                     self.staged.remove(&id);
-                    if let (Some(Standing::Committed { at, .. }), true) = (self.open.remove(&id), is_awaited)
+                    if let (Some(RecordState::Committed { at, .. }), true) =
+                        (self.open.remove(&id), is_awaited)
                     {
                         self.forgotten = self.forgotten.max(at);
                     }
@@ -101,19 +102,19 @@ impl Records {
     }
 
     pub fn is_prepared(&self, id: &TransactionId) -> bool {
-        matches!(self.open.get(id), Some(Standing::Prepared { .. }))
+        matches!(self.open.get(id), Some(RecordState::Prepared { .. }))
     }
 
     /// Each record has its id, whether it is committed, the primary or the commit timestamp, the time,
     /// and an optional list of positions or groups. A staged one has [`STAGED`] and its secondaries after its id.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_words(out, &[self.forgotten.0, self.open.len() as u64]);
-        for (id, standing) in &self.open {
-            let (is_committed, words, list) = match standing {
-                Standing::Prepared { primary, positions, time_ms } => {
+        for (id, record_state) in &self.open {
+            let (is_committed, words, list) = match record_state {
+                RecordState::Prepared { primary, positions, time_ms } => {
                     (false, [primary.0.into(), *time_ms], positions.clone())
                 }
-                Standing::Committed { at, secondaries } => {
+                RecordState::Committed { at, secondaries } => {
                     (true, [at.0, 0], Some(secondaries.iter().map(|group| group.0.into()).collect()))
                 }
             };
@@ -144,13 +145,13 @@ impl Records {
             let is_committed = take_flag(input)?;
             let (word, time_ms) = (take_word(input)?, take_word(input)?);
             let list = take_flag(input)?.then(|| take_list(input)).transpose()?;
-            let standing = if is_committed {
+            let record_state = if is_committed {
                 let secondaries = list.ok_or(Malformed)?.into_iter().map(group_id).collect();
-                Standing::Committed { at: Timestamp(word), secondaries }
+                RecordState::Committed { at: Timestamp(word), secondaries }
             } else {
-                Standing::Prepared { primary: group_id(word), positions: list, time_ms }
+                RecordState::Prepared { primary: group_id(word), positions: list, time_ms }
             };
-            records.open.insert(id, standing);
+            records.open.insert(id, record_state);
         }
         Ok(records)
     }
@@ -182,11 +183,11 @@ mod tests {
 
     #[test]
     fn records_are_decoded_as_they_were_encoded_and_remember_what_was_forgotten() {
-        let prepared = |positions| Standing::Prepared { primary: GroupId(17), positions, time_ms: 5 };
-        let committed = |at| Standing::Committed { at: Timestamp(at), secondaries: vec![GroupId(18)] };
+        let prepared = |positions| RecordState::Prepared { primary: GroupId(17), positions, time_ms: 5 };
+        let committed = |at| RecordState::Committed { at: Timestamp(at), secondaries: vec![GroupId(18)] };
         let mut records = Records::default();
         let all = [prepared(None), prepared(Some(vec![7, 8])), committed(30), committed(40), committed(50)];
-        (0..).zip(all).for_each(|(n, standing)| records.update(Update::Insert([n; 24], standing)));
+        (0..).zip(all).for_each(|(n, record_state)| records.update(Update::Insert([n; 24], record_state)));
         records.update(Update::Remove { ids: vec![[2; 24]], is_awaited: true });
         records.update(Update::Remove { ids: vec![[3; 24]], is_awaited: false });
         assert_eq!((records.open.len(), records.forgotten), (3, Timestamp(30)));
@@ -200,8 +201,8 @@ mod tests {
     fn records_are_stored_in_the_format_of_operation_arguments() {
         use crate::operation::{Argument, Sequence};
 
-        let prepared = Standing::Prepared { primary: GroupId(17), positions: None, time_ms: 5 };
-        let committed = Standing::Committed { at: Timestamp(40), secondaries: vec![GroupId(18)] };
+        let prepared = RecordState::Prepared { primary: GroupId(17), positions: None, time_ms: 5 };
+        let committed = RecordState::Committed { at: Timestamp(40), secondaries: vec![GroupId(18)] };
         let open = [([1; 24], prepared), ([2; 24], committed)].into();
         let (mut bytes, mut expected, mut packed) = (Vec::new(), Vec::new(), Vec::new());
         Records { open, forgotten: Timestamp(30), ..Records::default() }.encode(&mut bytes);

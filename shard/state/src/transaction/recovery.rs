@@ -9,8 +9,8 @@ use pinion_io::Mono;
 use pinion_wal::GroupId;
 
 use super::commit::{resolve, unresolved};
-use super::{Link, Open, Standing, TransactionId};
-use crate::limits::{DECISION_KEPT_MS, PREPARED_PATIENCE_MS, RECOVERY_LOOK_MS};
+use super::{Link, Open, RecordState, TransactionId};
+use crate::limits::{DECISION_KEPT_MS, PREPARED_TIMEOUT_MS, RECOVERY_LOOK_MS};
 use crate::operation::Sequence;
 use crate::operation::transaction::{Forget, Outcome, Verdict};
 
@@ -34,8 +34,8 @@ impl Recovery {
         let (now, earlier) = (link.now(), std::mem::take(&mut self.due));
         self.next_look = now.plus_millis(RECOVERY_LOOK_MS);
         for open in open {
-            let is_prepared = matches!(open.standing, Standing::Prepared { .. });
-            let later = now.plus_millis(if is_prepared { PREPARED_PATIENCE_MS } else { DECISION_KEPT_MS });
+            let is_prepared = matches!(open.record_state, RecordState::Prepared { .. });
+            let later = now.plus_millis(if is_prepared { PREPARED_TIMEOUT_MS } else { DECISION_KEPT_MS });
             let due = earlier.get(&(open.group, open.id, is_prepared)).copied().unwrap_or(later);
             self.due.insert((open.group, open.id, is_prepared), if due <= now { later } else { due });
             if due <= now {
@@ -45,12 +45,12 @@ impl Recovery {
     }
 }
 
-async fn recover(link: Link, Open { group, id, standing }: Open) {
-    match standing {
-        Standing::Prepared { primary, .. } if primary == group => {
+async fn recover(link: Link, Open { group, id, record_state }: Open) {
+    match record_state {
+        RecordState::Prepared { primary, .. } if primary == group => {
             super::staged::recover(&link, &id, group).await
         }
-        Standing::Prepared { primary, .. } => {
+        RecordState::Prepared { primary, .. } => {
             // A primary keeps its decision until this group has resolved it.
             let reply = link.ask(primary, &Outcome { id: &id, started: u64::MAX }).await;
             let committed = match reply.map(|reply| Verdict::of(&reply)) {
@@ -62,7 +62,7 @@ async fn recover(link: Link, Open { group, id, standing }: Open) {
                 link.count(|statistics| statistics.recoveries += 1);
             }
         }
-        Standing::Committed { at, secondaries } => {
+        RecordState::Committed { at, secondaries } => {
             if unresolved(resolve(&link, &id, &secondaries, Some(at))).await.is_empty() {
                 let mut packed = Vec::new();
                 drop(link.ask(group, &Forget { ids: Sequence::pack([&id], &mut packed), is_awaited: true }));

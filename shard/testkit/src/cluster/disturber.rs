@@ -6,7 +6,7 @@ use pinion_io::Mono;
 use pinion_testkit::disk::Pattern;
 
 use super::Report;
-use super::plan::{Change, Fault, Plan, Step};
+use super::plan::{Change, Fault, Plan, PlannedFault};
 
 /// A cluster to which a plan happens.
 pub trait Subject {
@@ -31,7 +31,7 @@ pub trait Subject {
 
 /// See the module page.
 pub struct Disturber<'a> {
-    steps: &'a [Step],
+    steps: &'a [PlannedFault],
     last_ms: u64,
     rng: fastrand::Rng,
     /// Changes that wait until the last one has come about.

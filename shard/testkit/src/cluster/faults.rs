@@ -6,7 +6,7 @@ use pinion_state::limits::LEASE_MS;
 
 use super::disturber::Subject;
 use super::plan::{Change, Fault, KEEPER, Trouble};
-use super::{Cluster, Nodes, Place};
+use super::{Cluster, NodeSlot, Nodes};
 
 impl Subject for Cluster {
     fn now(&self) -> Mono {
@@ -103,7 +103,7 @@ impl Cluster {
     }
 }
 
-impl Place {
+impl NodeSlot {
     /// Its disk is not well until then.
     fn fall_ill(&mut self, trouble: Trouble, until: Mono) {
         if let Some(node) = &mut self.node {

@@ -23,7 +23,7 @@ const OPEN_MAX: usize = 4;
 /// Time between two operations of all clients, in microseconds.
 const PAUSE_MICROS_MAX: u64 = 30_000;
 /// A client gives up after this time, in milliseconds.
-const PATIENCE_MS: u64 = 1_000;
+const TIMEOUT_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kinds {
@@ -198,7 +198,7 @@ impl History {
             }
         }
         // Numbers rise with time.
-        let has_left = |open: &Open| cluster.now > open.since.plus_millis(PATIENCE_MS);
+        let has_left = |open: &Open| cluster.now > open.since.plus_millis(TIMEOUT_MS);
         if answered.is_empty() && !self.open.first_key_value().is_some_and(|(_, open)| has_left(open)) {
             return Ok(());
         }

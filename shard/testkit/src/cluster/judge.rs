@@ -22,16 +22,16 @@ use bytes::Bytes;
 use pinion_io::Mono;
 use pinion_lsm::Timestamp;
 use pinion_shard::Groups;
-use pinion_shard::clock::Word;
+use pinion_shard::clock::TimestampAllocator;
 use pinion_shard::consensus::storage::LogPoint;
 use pinion_shard::group::Group;
-use pinion_state::apply::Step;
+use pinion_state::apply::HandOverStep;
 use pinion_state::{CLOCK_GROUP, Command, CoreId, Digest, FIRST_DATA_GROUP, Kind, batches};
 use pinion_testkit::disk::Pattern;
 use pinion_wal::{GroupId, LogIndex, Term};
 
 use super::rounds::Rounds;
-use super::{Cluster, Place};
+use super::{Cluster, NodeSlot};
 use crate::crash::SimNode;
 
 /// The nodes of a simulated cluster, by their places.
@@ -45,7 +45,7 @@ pub trait Nodes {
 
     /// A new timestamp, if an oracle issues any.
     fn timestamp(&self, now: Mono) -> Option<Timestamp> {
-        let of = |at| self.cores(at).next()?.word().take(1, self.local(at, now)).ok();
+        let of = |at| self.cores(at).next()?.allocator().take(1, self.local(at, now)).ok();
         (0..self.count()).find_map(of).map(|issued| issued.base)
     }
 }
@@ -123,7 +123,7 @@ impl View {
     }
 }
 
-impl Nodes for [Place] {
+impl Nodes for [NodeSlot] {
     fn count(&self) -> usize {
         self.len()
     }
@@ -313,7 +313,7 @@ impl Judge {
             if *before != view {
                 self.note(at, group, before, &view)
                     .and_then(|()| self.check_rounds(group, before, &view, [now, local]))
-                    .and_then(|()| self.note_oracle(group, core.word(), local))
+                    .and_then(|()| self.note_oracle(group, core.allocator(), local))
                     .and_then(|()| check_leader(nodes, at, group, now))
                     .and_then(|()| match view.serves {
                         (start, end) if view.serves != before.serves => {
@@ -372,13 +372,18 @@ impl Judge {
         Ok(())
     }
 
-    fn note_oracle(&mut self, group: &Group, word: &Word, local: Mono) -> Result<(), String> {
+    fn note_oracle(
+        &mut self,
+        group: &Group,
+        allocator: &TimestampAllocator,
+        local: Mono,
+    ) -> Result<(), String> {
         if group.id != CLOCK_GROUP || !group.holds_lease(local) {
             return Ok(());
         }
-        let Some(time_ms) = word.time_ms(local) else { return Ok(()) };
-        let (term, next) = (group.node.term(), word.next().max(Timestamp::from_millis(time_ms)));
-        self.ceilings.insert(term, word.grant().ceiling);
+        let Some(time_ms) = allocator.time_ms(local) else { return Ok(()) };
+        let (term, next) = (group.node.term(), allocator.next().max(Timestamp::from_millis(time_ms)));
+        self.ceilings.insert(term, allocator.grant().ceiling);
         match self.ceilings.range(..term).next_back() {
             Some((earlier, ceiling)) if next < *ceiling => {
                 Err(format!("timestamps are issued below the ceiling of term {earlier}"))
@@ -456,15 +461,15 @@ impl Judge {
     }
 
     fn note_step(&mut self, entry: &[u8]) -> Result<(), String> {
-        let (Some(step), Some(Ok(batch))) = (Step::of_entry(entry), batches(entry).next()) else {
+        let (Some(step), Some(Ok(batch))) = (HandOverStep::of_entry(entry), batches(entry).next()) else {
             return Ok(());
         };
         let stamp = batch.header.stamp.base;
         match step {
-            Step::Fence(fence) => {
+            HandOverStep::Fence(fence) => {
                 self.fences.entry(fence.job).and_modify(|first| *first = stamp.min(*first)).or_insert(stamp);
             }
-            Step::Adopt { job, .. } if self.fences.get(&job).is_some_and(|fence| stamp <= *fence) => {
+            HandOverStep::Adopt { job, .. } if self.fences.get(&job).is_some_and(|fence| stamp <= *fence) => {
                 return Err(format!("the slots of job {job} are adopted at a timestamp below their fence"));
             }
             _ => {}

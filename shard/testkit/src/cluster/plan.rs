@@ -18,14 +18,14 @@ pub struct Plan {
     /// How large the cluster is.
     pub size: Size,
     /// Faults in the order of their times.
-    pub steps: Vec<Step>,
+    pub steps: Vec<PlannedFault>,
     /// Operations that clients begin at most.
     pub operations_max: u64,
 }
 
 /// A fault, and when it comes.
 #[derive(Clone, Copy, Debug)]
-pub struct Step {
+pub struct PlannedFault {
     /// Virtual time since the beginning, in milliseconds.
     pub at_ms: u64,
     /// What happens.
@@ -253,7 +253,7 @@ impl Plan {
             at_ms += rng.u64(PAUSE_MS);
             match kinds.get(rng.usize(..kinds.len().max(1))) {
                 Some(kind) if !changes || number % 2 == 1 => steps.extend(kind.draw(at_ms, &mut rng)),
-                _ => steps.push(Step { at_ms, fault: Fault::Change(Change::draw(&mut rng)) }),
+                _ => steps.push(PlannedFault { at_ms, fault: Fault::Change(Change::draw(&mut rng)) }),
             }
         }
         tiny_sort::stable::sort_by_key(&mut steps, |step| step.at_ms);
@@ -271,33 +271,38 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.size)?;
-        self.steps.iter().try_for_each(|Step { at_ms, fault }| write!(f, "\n{at_ms:>6} ms  {fault:?}"))
+        self.steps
+            .iter()
+            .try_for_each(|PlannedFault { at_ms, fault }| write!(f, "\n{at_ms:>6} ms  {fault:?}"))
     }
 }
 
 /// Who keeps the clock and another node do not hear each other, and a third one, which hears both, restarts again and again.
-fn waver(from_ms: u64) -> Vec<Step> {
+fn waver(from_ms: u64) -> Vec<PlannedFault> {
     const RESTARTS: u64 = 8;
     const PAUSE_MS: u64 = 270;
     let cut = |from, to| Fault::CutOneWay { from, to, millis: RESTARTS * PAUSE_MS };
     let cuts = [cut(KEEPER, KEEPER + 1), cut(KEEPER + 1, KEEPER)];
     let restart = Fault::Crash { node: KEEPER + 2, pattern: Pattern::Everything, away_ms: 1, halt: None };
-    let restarts = (1..=RESTARTS).map(move |nth| Step { at_ms: from_ms + nth * PAUSE_MS, fault: restart });
-    cuts.map(|fault| Step { at_ms: from_ms, fault }).into_iter().chain(restarts).collect()
+    let restarts =
+        (1..=RESTARTS).map(move |nth| PlannedFault { at_ms: from_ms + nth * PAUSE_MS, fault: restart });
+    cuts.map(|fault| PlannedFault { at_ms: from_ms, fault }).into_iter().chain(restarts).collect()
 }
 
 /// Who keeps the clock stands still for longer than any lease while answers are on their way to it, and does not hear what came later.
-fn stall(from_ms: u64) -> Vec<Step> {
+fn stall(from_ms: u64) -> Vec<PlannedFault> {
     let weather = Weather { delay_micros_max: 150_000, ..Weather::default() };
     let slow = Fault::Weather { weather, millis: 500 };
     let pause = Fault::Pause { node: KEEPER, millis: 2_500, deaf_ms: Some(1_000) };
-    [(0, slow), (400, pause)].map(|(after_ms, fault)| Step { at_ms: from_ms + after_ms, fault }).into()
+    [(0, slow), (400, pause)]
+        .map(|(after_ms, fault)| PlannedFault { at_ms: from_ms + after_ms, fault })
+        .into()
 }
 
 /// The clock goes to a node that has fetched timestamps so far. That one stands still again and again: for longer than its lease, and not for
 /// so long that it loses its groups.
-fn doze(from_ms: u64) -> Vec<Step> {
-    let pause = |after_ms, millis| Step {
+fn doze(from_ms: u64) -> Vec<PlannedFault> {
+    let pause = |after_ms, millis| PlannedFault {
         at_ms: from_ms + after_ms,
         fault: Fault::Pause { node: KEEPER, millis, deaf_ms: None },
     };
@@ -305,7 +310,7 @@ fn doze(from_ms: u64) -> Vec<Step> {
 }
 
 impl Kind {
-    fn draw(self, at_ms: u64, rng: &mut fastrand::Rng) -> Vec<Step> {
+    fn draw(self, at_ms: u64, rng: &mut fastrand::Rng) -> Vec<PlannedFault> {
         let node = if rng.u8(..3) == 0 { KEEPER } else { rng.usize(..NUMBERS) };
         let millis = rng.u64(LAST_MS);
         let pattern = [Pattern::Nothing, Pattern::Everything, Pattern::RandomHalf][rng.usize(..3)];
@@ -343,7 +348,7 @@ impl Kind {
             Self::Stall => return stall(at_ms),
             Self::Doze => return doze(at_ms),
         };
-        vec![Step { at_ms, fault }]
+        vec![PlannedFault { at_ms, fault }]
     }
 }
 

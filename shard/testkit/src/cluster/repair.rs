@@ -1,6 +1,6 @@
 //! Disks that are damaged while their nodes are down, and what the others can do about it.
 
-use pinion_shard::{Groups, Standing};
+use pinion_shard::{Groups, ReplicaHealth};
 use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, FIRST_DATA_GROUP};
 use pinion_testkit::disk::{Image, PATTERNS};
 
@@ -191,7 +191,7 @@ impl Scene {
         }
         // It has less than it has confirmed, which is what a start is judged by.
         drop(self.cluster.start(at));
-        assert!(matches!(self.core(at).standing(GROUP), Some(Standing::Damaged(_))));
+        assert!(matches!(self.core(at).replica_health(GROUP), Some(ReplicaHealth::Damaged(_))));
     }
 }
 

@@ -1,12 +1,12 @@
 //! Nodes that come, go, lose their disks for ever and are replaced, and leaderships that are handed over.
 
 use pinion_io::Mono;
-use pinion_shard::{Groups, Standing};
+use pinion_shard::{Groups, ReplicaHealth};
 use pinion_state::{CATALOG_GROUP, NodeId};
 use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 
 use super::plan::Change;
-use super::{Cluster, Place};
+use super::{Cluster, NodeSlot};
 use crate::crash::SimNode;
 
 /// What the list of members shall have.
@@ -29,7 +29,8 @@ impl Cluster {
     pub fn has_followed(&self) -> bool {
         let knows =
             |core: &Groups| core.groups_changing() == 0 && core.cluster_members().version == self.versions;
-        let follows = |place: &Place| place.node.as_ref().is_some_and(|node| node.cores().iter().all(knows));
+        let follows =
+            |place: &NodeSlot| place.node.as_ref().is_some_and(|node| node.cores().iter().all(knows));
         self.wanted.is_none() && self.places.iter().filter(|place| place.belongs).all(follows)
     }
 
@@ -132,8 +133,9 @@ impl Cluster {
             return Ok(());
         };
         node.pass(ALONE_MICROS);
-        let is_damaged =
-            |core: &Groups| core.ids().any(|group| core.standing(group) != Some(&Standing::Sound));
+        let is_damaged = |core: &Groups| {
+            core.ids().any(|group| core.replica_health(group) != Some(&ReplicaHealth::Healthy))
+        };
         self.refused += u64::from(node.cores().iter().any(is_damaged));
         for &group in &self.groups {
             let Some((index, digest)) = node.state_of(group) else { continue };

@@ -10,12 +10,12 @@ use pinion_io::disk::{Disk, run_until};
 use pinion_io::task::Tasks;
 use pinion_io::{Mono, Ticks};
 use pinion_lsm::{Cache, Engine, Timestamp};
-use pinion_shard::clock::Word;
+use pinion_shard::clock::TimestampAllocator;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_shard::consensus::peer::{Frame, Outgoing};
 use pinion_shard::directory::rehome::{RehomeError, rehome};
-use pinion_shard::register::Register;
 use pinion_shard::{After, Groups, OpenError, Options, Setup, Unchanged};
-use pinion_state::layout::{self, Founding, LayoutError, Wanted};
+use pinion_state::layout::{self, Bootstrap, LayoutError, Wanted};
 use pinion_state::{
     BatchBuf, ClusterId, CoreId, Digest, Layout, NodeId, Now, OwnedReply, Read, Reply, ReplyTo,
 };
@@ -122,18 +122,18 @@ impl SimNode {
         let spawner = tasks.spawner();
         let now = Now { mono: sim.clock(), wall_ms: options.wall_ms };
         let opening = async {
-            let founding = Founding {
+            let bootstrap = Bootstrap {
                 cluster: ClusterId(1),
                 node: options.node,
                 founders: options.founders.clone(),
                 replication_factor: options.replication_factor,
                 placement: Vec::new(),
             };
-            let wanted = Wanted { cores: options.cores, groups: Some(options.groups), founding };
+            let wanted = Wanted { cores: options.cores, groups: Some(options.groups), bootstrap };
             let stored = layout::open(&disk, &wanted).await?;
             let layout = rehome(&disk, stored, options.cores, &options.groups_options.wal).await?;
-            let word = Arc::new(Word::new());
-            let register = Arc::new(Register::new(layout.first_members()));
+            let allocator = Arc::new(TimestampAllocator::new());
+            let cluster_view = Arc::new(ClusterView::new(layout.first_members()));
             let mut cores = Vec::new();
             for core in 0..options.cores {
                 let cache = Cache::new(64 << 10);
@@ -144,8 +144,8 @@ impl SimNode {
                     disk: disk.clone(),
                     spawner: spawner.clone(),
                     engine,
-                    word: word.clone(),
-                    register: register.clone(),
+                    allocator: allocator.clone(),
+                    cluster_view: cluster_view.clone(),
                     seed: options.seed,
                     options: Options { lanes: options.lanes, ..options.groups_options.clone() },
                 };
@@ -431,7 +431,8 @@ impl SimNode {
     #[must_use]
     pub fn describe(&self) -> String {
         let core = |core: &Groups| {
-            let groups: Vec<String> = core.ids().map(|id| format!("{id}: {:?}", core.standing(id))).collect();
+            let groups: Vec<String> =
+                core.ids().map(|id| format!("{id}: {:?}", core.replica_health(id))).collect();
             format!("core {}: stopped {:?}, {}", core.core(), core.stopped(), groups.join(", "))
         };
         self.cores.iter().map(core).collect::<Vec<_>>().join("; ")

@@ -9,7 +9,7 @@ use pinion_wal::GroupId;
 
 use super::coordinator::Reply;
 use super::{ATTEMPTS_MAX, Bug, Commit, Message, PLAIN, Request, State};
-use crate::product::records::{Records, Standing, TransactionId, Update};
+use crate::product::records::{RecordState, Records, TransactionId, Update};
 use crate::set::Set;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -159,7 +159,7 @@ impl Commit {
         let Group { records, lock, .. } = &state.groups[self.plans[attempt].primary];
         let is_locked = matches!(lock, Some(Lock::Granted(owner) | Lock::Logged(owner)) if *owner == attempt);
         match records.open.get(&id(attempt)) {
-            Some(Standing::Committed { at, .. }) => Verdict::Committed(*at),
+            Some(RecordState::Committed { at, .. }) => Verdict::Committed(*at),
             _ if is_locked && !self.has(Bug::VerdictIgnoresLocks) => Verdict::Undecided,
             _ if records.forgotten >= started && !self.has(Bug::ForgottenMeansAborted) => Verdict::Forgotten,
             _ => Verdict::Aborted,
@@ -209,7 +209,7 @@ impl Commit {
                     state.send(Request::Inquiry, attempt, Set::of([group]));
                 }
                 let primary = GroupId(plan.primary as u32);
-                Update::Insert(id, Standing::Prepared { primary, positions: None, time_ms: 0 })
+                Update::Insert(id, RecordState::Prepared { primary, positions: None, time_ms: 0 })
             }
             Request::Commit => {
                 if !self.has_one_log {
@@ -217,7 +217,10 @@ impl Commit {
                 }
                 state.send(Request::ResolveCommitted, attempt, self.secondaries(attempt));
                 let secondaries = self.secondaries(attempt).iter().map(|it| GroupId(it as u32)).collect();
-                Update::Insert(id, Standing::Committed { at: Timestamp(started(attempt).0 + 1), secondaries })
+                Update::Insert(
+                    id,
+                    RecordState::Committed { at: Timestamp(started(attempt).0 + 1), secondaries },
+                )
             }
             _ => Update::Remove { ids: vec![id], is_awaited: request == Request::ForgetAwaited },
         };

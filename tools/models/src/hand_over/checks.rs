@@ -8,7 +8,7 @@ use super::cluster::{Cluster, State};
 use super::committed::{Committed, id_of, index_of};
 use super::leader::nodes_in;
 use super::log::{Entry, Log};
-use super::{BOUNDARY, Bounds, Bug, SLOT};
+use super::{Bounds, Bug, FLUSH_POINT, SLOT};
 use crate::check::{CAN_FINISH, Hashed, Search, assert_correct, assert_violates};
 use crate::product::replica_state::Rows;
 use crate::set::Set;
@@ -150,7 +150,7 @@ fn nodes(names: &str) -> Set {
 }
 
 const SPLIT: Request = Request::Split { slot: SLOT.0 };
-const MERGE: Request = Request::Merge { slot: BOUNDARY, keeps_upper: true };
+const MERGE: Request = Request::Merge { slot: FLUSH_POINT, keeps_upper: true };
 
 fn place(group: usize, names: &str) -> Request {
     let nodes = nodes(names).iter().map(|node| node as u64).collect();

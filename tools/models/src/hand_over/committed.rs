@@ -11,7 +11,7 @@ use pinion_state::{Configuration, FIRST_DATA_GROUP, SLOT_COUNT};
 
 use super::leader::{Leader, nodes_in};
 use super::log::{Entry, Log, members};
-use super::{BOUNDARY, Bounds, Bug, GROUPS, SLOT};
+use super::{Bounds, Bug, FLUSH_POINT, GROUPS, SLOT};
 use crate::set::Set;
 
 const FIRST_JOB: u64 = FIRST_EPOCH + 1;
@@ -90,7 +90,7 @@ impl Committed {
     fn new(bounds: &Bounds) -> Self {
         let mut catalog = Catalog { next_group: id_of(2), next_job: FIRST_JOB, ..Catalog::default() };
         let mut logs = [const { None }; GROUPS];
-        for (group, slots) in [0..BOUNDARY, BOUNDARY..SLOT_COUNT].into_iter().enumerate() {
+        for (group, slots) in [0..FLUSH_POINT, FLUSH_POINT..SLOT_COUNT].into_iter().enumerate() {
             logs[group] = Some(Log::new(&slots, bounds.voters[group]).into());
             catalog
                 .groups
@@ -172,7 +172,7 @@ impl Committed {
         for (group, log) in self.logs.iter_mut().enumerate() {
             *log = self.catalog.groups.get(&id_of(group)).and_then(|record| {
                 log.take()
-                    .or_else(|| Some(Log::new(&record.slots, nodes_in(record.founding.as_ref()?)).into()))
+                    .or_else(|| Some(Log::new(&record.slots, nodes_in(record.bootstrap.as_ref()?)).into()))
             });
         }
         self

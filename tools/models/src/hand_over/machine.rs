@@ -8,7 +8,7 @@ use pinion_io::Ticks;
 use pinion_io::disk::Disk;
 use pinion_io::task::{Class, Tasks};
 use pinion_lsm::{Cache, Engine, Options, Timestamp, TreeId};
-use pinion_state::apply::{Fence, Step, ingest};
+use pinion_state::apply::{Fence, HandOverStep, ingest};
 use pinion_state::catalog::{Checkpoint, to_json};
 use pinion_state::members::Level;
 use pinion_state::{
@@ -65,10 +65,10 @@ impl Host {
         let mut own = self.open(OWN, state);
         let step = match entry.clone() {
             Entry::Write => return state.clone(),
-            Entry::Fence(fence) => Step::Fence(fence),
+            Entry::Fence(fence) => HandOverStep::Fence(fence),
             Entry::Adopt { job, slots, .. } => self.stage(&mut own, Fence { job, target: OWN, slots }),
-            Entry::Abandon { job } => Step::Abandon { job },
-            Entry::Release { job, slots } => Step::Release { job, slots },
+            Entry::Abandon { job } => HandOverStep::Abandon { job },
+            Entry::Release { job, slots } => HandOverStep::Release { job, slots },
         };
         own.end_checkpoint();
         self.apply_and_flush(&mut own, &step);
@@ -76,10 +76,10 @@ impl Host {
     }
 
     /// Fences an empty source, links its checkpoint into the target, and returns the `Adopt`.
-    fn stage(&mut self, target: &mut Apply, fence: Fence) -> Step {
+    fn stage(&mut self, target: &mut Apply, fence: Fence) -> HandOverStep {
         let checkpoint = Checkpoint { job: fence.job, source: SOURCE, target: OWN };
         let mut source = self.open(SOURCE, &State::default());
-        self.apply_and_flush(&mut source, &Step::Fence(fence));
+        self.apply_and_flush(&mut source, &HandOverStep::Fence(fence));
         let tree = source.tree().clone();
         self.finish(async move { tree.checkpoint(&checkpoint.dir()).await }).unwrap();
         target.offer_rows(checkpoint.job, self.finish(ingest(target.tree().clone(), checkpoint)).unwrap());
@@ -88,12 +88,13 @@ impl Host {
 
     fn open(&mut self, tree: u32, state: &State) -> Apply {
         let engine = self.engine.clone();
-        let (tree, mut boundary) = self.finish(async move { engine.open_tree(TreeId(tree)).await }).unwrap();
-        boundary.state = state.encode();
-        Apply::open(tree, &boundary, Lanes::default(), self.tasks.spawner()).unwrap()
+        let (tree, mut flush_point) =
+            self.finish(async move { engine.open_tree(TreeId(tree)).await }).unwrap();
+        flush_point.state = state.encode();
+        Apply::open(tree, &flush_point, Lanes::default(), self.tasks.spawner()).unwrap()
     }
 
-    fn apply_and_flush(&mut self, apply: &mut Apply, step: &Step) {
+    fn apply_and_flush(&mut self, apply: &mut Apply, step: &HandOverStep) {
         let mut builder = BatchBuilder::default();
         builder.push_control(&Control::HandOver { step: &to_json(step) });
         let mut batch = builder.finish(Kind::Control, Origin { node: NodeId(1), core: CoreId(0), slot: 0 });

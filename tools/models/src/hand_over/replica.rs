@@ -2,7 +2,7 @@
 
 use super::log::{Entry, Log};
 use super::{Bounds, Bug};
-use crate::product::replica_state::{Event, ReplicaState, Rows, Standing};
+use crate::product::replica_state::{Event, ReplicaHealth, ReplicaState, Rows};
 use crate::set::Set;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -32,7 +32,7 @@ impl Replica {
     pub const ABSENT: Self = Self { rows: Rows::Vacated, ..Self::NEW };
 
     pub fn state(self) -> ReplicaState {
-        ReplicaState::opened(Standing::Sound, self.rows)
+        ReplicaState::opened(ReplicaHealth::Healthy, self.rows)
     }
 
     pub fn handle(&mut self, events: impl IntoIterator<Item = Event>) {

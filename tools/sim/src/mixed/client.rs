@@ -370,7 +370,7 @@ impl Client {
     /// Whether its node has neither the shared users nor all groups yet. A real server accepts no client then (M5).
     pub fn is_on_unready_joiner(&self) -> bool {
         self.world.scene().patient.cluster.node(self.line.node).is_some_and(|node| {
-            !node.serves() && node.machines().all(|core| !core.owner().register().accounts.are_shared())
+            !node.serves() && node.machines().all(|core| !core.owner().cluster_view().accounts.are_shared())
         })
     }
 

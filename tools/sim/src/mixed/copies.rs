@@ -39,7 +39,7 @@ impl Copies {
             if let Some(&group) = core.halted().first() {
                 return Err(format!(
                     "a replica has halted: group {group} on {node:?}, {:?}",
-                    core.standing(group)
+                    core.replica_health(group)
                 ));
             }
             if let Some(why) = core.stopped().map(ToString::to_string).or_else(|| core.retirement()) {

@@ -7,7 +7,7 @@ use pinion_io::crypto::Keys;
 use pinion_server_testkit::{Cluster, NodeOptions};
 use pinion_shard::directory::recovery::{Options, RecoveryError, Restore};
 use pinion_state::ClusterId;
-use pinion_state::layout::Founding;
+use pinion_state::layout::Bootstrap;
 use pinion_state::snapshot::Cut;
 use pinion_testkit::disk::{Faults, Pattern, SimDisk};
 
@@ -53,7 +53,7 @@ fn write_disk(node: &NodeOptions, chunks: &[Chunk], cut: Cut) -> Result<SimDisk,
     let options = Options { wal, rows, emptied: Default::default(), keys: Keys::default() };
     let mut disk = SimDisk::new(node.seed, Faults::default());
     let mut restore =
-        Restore::open(&mut disk, &options, Founding::alone(ClusterId(2), node.id()), node.groups)?;
+        Restore::open(&mut disk, &options, Bootstrap::alone(ClusterId(2), node.id()), node.groups)?;
     for chunk in chunks {
         restore.add(chunk.iter().map(|(row, cell)| (&row[..], cell.as_deref())))?;
     }

@@ -8,7 +8,7 @@ mod history;
 
 use pinion_protocol::resp::reply::Value;
 
-use self::history::{Step, Transaction};
+use self::history::{ListOperation, Transaction};
 use super::{Call, Model, Resumed, Span, Status, multi, requests, script, step_replies};
 use crate::Counts;
 
@@ -87,37 +87,37 @@ impl Append {
         self.active[position]
     }
 
-    fn draw_step(&mut self, rng: &mut fastrand::Rng, appends: bool) -> Step {
+    fn draw_step(&mut self, rng: &mut fastrand::Rng, appends: bool) -> ListOperation {
         let key = self.draw_key(rng, ACTIVE_KEYS);
-        if appends && self.keys[key].takes_appends { self.append_to(key) } else { Step::read(key) }
+        if appends && self.keys[key].takes_appends { self.append_to(key) } else { ListOperation::read(key) }
     }
 
-    fn append_to(&mut self, key: usize) -> Step {
+    fn append_to(&mut self, key: usize) -> ListOperation {
         self.next_element += 1;
-        Step::Append { key, element: self.next_element, length: None }
+        ListOperation::Append { key, element: self.next_element, length: None }
     }
 
     /// The key of a step, and the element of an append.
-    fn arguments_of(&self, step: &Step) -> String {
+    fn arguments_of(&self, step: &ListOperation) -> String {
         match *step {
-            Step::Read { key, .. } => name_of(key),
-            Step::Append { key, element, .. } => {
+            ListOperation::Read { key, .. } => name_of(key),
+            ListOperation::Append { key, element, .. } => {
                 format!("{} {element:0width$}", name_of(key), width = self.keys[key].element_bytes)
             }
         }
     }
 
-    fn command_of(&self, step: &Step) -> String {
+    fn command_of(&self, step: &ListOperation) -> String {
         let arguments = self.arguments_of(step);
         match (step, self.keys[step.key()].is_string) {
-            (Step::Read { .. }, true) => format!("GET {arguments}"),
-            (Step::Read { .. }, false) => format!("LRANGE {arguments} 0 -1"),
-            (Step::Append { .. }, true) => format!("APPEND {arguments}"),
-            (Step::Append { .. }, false) => format!("RPUSH {arguments}"),
+            (ListOperation::Read { .. }, true) => format!("GET {arguments}"),
+            (ListOperation::Read { .. }, false) => format!("LRANGE {arguments} 0 -1"),
+            (ListOperation::Append { .. }, true) => format!("APPEND {arguments}"),
+            (ListOperation::Append { .. }, false) => format!("RPUSH {arguments}"),
         }
     }
 
-    fn call(&mut self, form: Form, steps: Vec<Step>, now: u64) -> Call {
+    fn call(&mut self, form: Form, steps: Vec<ListOperation>, now: u64) -> Call {
         let commands = steps.iter().map(|step| self.command_of(step));
         let arguments = || steps.iter().map(|step| self.arguments_of(step)).collect::<Vec<_>>().join(" ");
         let requests = match form {
@@ -134,23 +134,23 @@ impl Append {
 
 impl Key {
     /// Stores the reply to a step in it. Returns `None` if the reply is malformed.
-    fn note(&self, step: &mut Step, reply: &Value) -> Option<()> {
+    fn note(&self, step: &mut ListOperation, reply: &Value) -> Option<()> {
         let parse = |digits: &[u8]| -> Option<u64> {
             str::from_utf8(digits).ok().filter(|_| digits.len() == self.element_bytes)?.parse().ok()
         };
         match (step, reply) {
-            (Step::Append { length, .. }, reply) => {
+            (ListOperation::Append { length, .. }, reply) => {
                 let unit = if self.is_string { self.element_bytes as u64 } else { 1 };
                 *length = Some(reply.number()? / unit);
             }
-            (Step::Read { elements, .. }, Value::Bulk(bytes)) if self.is_string => {
+            (ListOperation::Read { elements, .. }, Value::Bulk(bytes)) if self.is_string => {
                 let chunks = bytes.as_deref().unwrap_or_default().chunks(self.element_bytes);
                 *elements = chunks.map(parse).collect::<Option<_>>()?;
             }
-            (Step::Read { elements, .. }, Value::Array(items)) if !self.is_string => {
+            (ListOperation::Read { elements, .. }, Value::Array(items)) if !self.is_string => {
                 *elements = items.iter().map(|item| parse(item.text()?.as_bytes())).collect::<Option<_>>()?;
             }
-            (Step::Read { .. }, _) => return None,
+            (ListOperation::Read { .. }, _) => return None,
         }
         Some(())
     }
@@ -163,7 +163,9 @@ impl Model for Append {
         let (form, steps) = match rng.u8(..32) {
             0..6 => (Form::Plain, vec![self.draw_step(rng, true)]),
             6..10 => (Form::Plain, vec![self.draw_step(rng, false)]),
-            10..13 => (Form::Mget, (0..count).map(|_| Step::read(self.draw_key(rng, STRINGS))).collect()),
+            10..13 => {
+                (Form::Mget, (0..count).map(|_| ListOperation::read(self.draw_key(rng, STRINGS))).collect())
+            }
             13 => {
                 let first = rng.usize(..STRINGS);
                 let create = |offset| {
@@ -187,7 +189,8 @@ impl Model for Append {
     }
 
     fn audit(&mut self, now: u64) -> Option<Call> {
-        let steps: Vec<Step> = (self.audited..self.keys.len()).take(AUDIT_KEYS).map(Step::read).collect();
+        let steps: Vec<ListOperation> =
+            (self.audited..self.keys.len()).take(AUDIT_KEYS).map(ListOperation::read).collect();
         (!steps.is_empty()).then(|| self.call(Form::Audit, steps, now))
     }
 
@@ -212,7 +215,7 @@ impl Model for Append {
     fn check(&self, coverage: &mut Counts) -> Result<(), String> {
         let is_counted = |transaction: &&Transaction| {
             let Transaction { span, steps, .. } = transaction;
-            let appends = steps.iter().any(|step| matches!(step, Step::Append { .. }));
+            let appends = steps.iter().any(|step| matches!(step, ListOperation::Append { .. }));
             span.status.ended().is_some() && appends && steps.iter().any(|step| step.key() != steps[0].key())
         };
         coverage.add("multi_key_writes", self.transactions.iter().filter(is_counted).count() as u64);

@@ -10,7 +10,7 @@ use pinion_protocol::resp::reply::Value;
 
 use crate::client::Client;
 use crate::cluster::stop_after;
-use crate::faults::site::{REQUEST_PATIENCE, Site};
+use crate::faults::site::{REQUEST_TIMEOUT, Site};
 
 const CLIENTS: usize = 4;
 /// The keys of each client.
@@ -89,7 +89,7 @@ impl Load {
     fn run_client(&self, site: &Site, number: usize, node: usize, pause: Duration) -> io::Result<()> {
         // Each check concerns one key, so the order across keys does not matter.
         let connect = |node| {
-            let mut client = site.connect(node, REQUEST_PATIENCE)?;
+            let mut client = site.connect(node, REQUEST_TIMEOUT)?;
             client.call(&[b"PINION", b"ORDER", b"RELAXED"]).map(|_| client)
         };
         let client = connect(0)?;

@@ -131,10 +131,10 @@ mod tests {
         packet
     }
 
-    /// Sends a hundred packets from node 0 to node 1 at once; answers the numbers of those that come within `patience`, in their order.
-    fn sent(switch: &mut Switch, patience: Duration) -> Vec<u8> {
+    /// Sends a hundred packets from node 0 to node 1 at once; answers the numbers of those that come within `timeout`, in their order.
+    fn sent(switch: &mut Switch, timeout: Duration) -> Vec<u8> {
         (0..100).for_each(|number| switch.take(0, &packet(1, number), SECOND));
-        let through = std::iter::from_fn(|| switch.next(SECOND + patience));
+        let through = std::iter::from_fn(|| switch.next(SECOND + timeout));
         through
             .map(|(to, packet)| if to == 1 { packet[20] } else { panic!("it came to node {to}") })
             .collect()

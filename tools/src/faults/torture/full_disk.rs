@@ -18,8 +18,8 @@ use pinion_protocol::resp::reply::Value;
 
 use super::setup::{HandOvers, disk_arguments};
 use super::small_disk::SmallDisk;
-use super::writer::{Ended, PATIENCE, Writer};
-use super::{Load, START_PATIENCE, STOP_PATIENCE, Setup};
+use super::writer::{Ended, TIMEOUT, Writer};
+use super::{Load, START_TIMEOUT, STOP_TIMEOUT, Setup};
 use crate::client::Client;
 use crate::process::{Running, Server, free_port, sibling_program};
 
@@ -28,7 +28,7 @@ const FILLING_BYTES: usize = 256 << 10;
 /// What is left to the server when the disk is filled: the log and the tables use it up.
 const LEFT_BYTES: u64 = 64 << 20;
 /// Within this time a full disk must be noticed, and room on it too.
-const NOTICE_PATIENCE: Duration = Duration::from_secs(120);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(120);
 /// A server has recovered when it takes so many values in a row, with such pauses. One proves nothing: it may go to what is left of a segment.
 /// These are more than a segment holds, and take longer than the log waits before it asks a full disk again.
 const IN_A_ROW: u32 = 256;
@@ -175,7 +175,7 @@ impl<'a> Run<'a> {
         let cores =
             self.load.cores.iter().cycle().nth(self.report.rounds as usize).map_or("0", String::as_str);
         let mut running = server.start_with_log(cores, self.log.clone()).map_err(|e| e.to_string())?;
-        running.wait_until_ready(START_PATIENCE).map_err(|e| format!("the server did not start: {e}"))?;
+        running.wait_until_ready(START_TIMEOUT).map_err(|e| format!("the server did not start: {e}"))?;
         let mut client = connect(self.port)?;
         for writer in &mut self.writers {
             writer.verify(&mut client).map_err(said)?;
@@ -224,7 +224,7 @@ impl<'a> Run<'a> {
                 filling.verify(&mut client)?;
                 filling.remove(&mut client)
             })();
-            let stopped = running.stop(STOP_PATIENCE).map_err(|e| e.to_string()).and_then(|status| {
+            let stopped = running.stop(STOP_TIMEOUT).map_err(|e| e.to_string()).and_then(|status| {
                 if status.success() { Ok(()) } else { Err(format!("stopped with {status}")) }
             });
             recovered.and(stopped)
@@ -262,7 +262,7 @@ fn under_load(
 }
 
 fn connect(port: u16) -> Result<Client, String> {
-    Client::connect(("127.0.0.1", port), PATIENCE).map_err(|e| e.to_string())
+    Client::connect(("127.0.0.1", port), TIMEOUT).map_err(|e| e.to_string())
 }
 
 fn said(ended: Ended) -> String {
@@ -305,19 +305,19 @@ impl Filling {
     }
 
     fn until_refused(&mut self, client: &mut Client) -> Result<(), String> {
-        let end = Instant::now() + NOTICE_PATIENCE;
+        let end = Instant::now() + NOTICE_TIMEOUT;
         while Instant::now() < end {
             if self.write(client)?.is_some_and(|text| text.starts_with("NOSPACE")) {
                 return Ok(());
             }
         }
-        Err(format!("a full disk was not noticed within {NOTICE_PATIENCE:?}"))
+        Err(format!("a full disk was not noticed within {NOTICE_TIMEOUT:?}"))
     }
 
     /// Answers when the last write was refused.
     fn until_taken(&mut self, client: &mut Client) -> Result<Duration, String> {
         let (begun, mut refused, mut taken) = (Instant::now(), Duration::ZERO, 0);
-        while refused < NOTICE_PATIENCE {
+        while refused < NOTICE_TIMEOUT {
             match self.write(client)? {
                 Some(_) => (refused, taken) = (begun.elapsed(), 0),
                 None => taken += 1,
@@ -327,7 +327,7 @@ impl Filling {
             }
             std::thread::sleep(PAUSE);
         }
-        Err(format!("there was room for {NOTICE_PATIENCE:?}, and writes were still refused"))
+        Err(format!("there was room for {NOTICE_TIMEOUT:?}, and writes were still refused"))
     }
 
     /// Every value is there, and the one behind the last is not.

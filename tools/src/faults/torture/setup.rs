@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, value_parser};
 use pinion_state::catalog::Phase;
 
-use super::writer::PATIENCE;
+use super::writer::TIMEOUT;
 use crate::client::Client;
 use crate::cluster::catalog::fetch;
 use crate::faults::reshape::request_any;
@@ -47,7 +47,7 @@ impl Setup {
             request_any(client, &catalog, &mut rng)
         };
         while self.ranges
-            && let Ok(mut client) = Client::connect(("127.0.0.1", port), PATIENCE)
+            && let Ok(mut client) = Client::connect(("127.0.0.1", port), TIMEOUT)
         {
             while request(&mut client).is_some() {}
         }

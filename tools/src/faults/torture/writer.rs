@@ -16,7 +16,7 @@ const KEYS_PER_WRITER: usize = 48;
 const PIPELINE_MAX: usize = 24;
 
 /// Longer than any stall that is not a fault.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A writer and what it knows about its keys, over all lives of the server.
 pub struct Writer {
@@ -77,7 +77,7 @@ impl From<io::Error> for Ended {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                Self::Broken(Broken(format!("no reply within {PATIENCE:?}")))
+                Self::Broken(Broken(format!("no reply within {TIMEOUT:?}")))
             }
             io::ErrorKind::InvalidData => Self::Broken(Broken(error.to_string())),
             _ => Self::Disconnected,
@@ -96,7 +96,7 @@ impl Writer {
 
     /// Writes and reads until the connection dies.
     pub fn live(&mut self, port: u16) -> Ended {
-        let ended = match Client::connect(("127.0.0.1", port), PATIENCE) {
+        let ended = match Client::connect(("127.0.0.1", port), TIMEOUT) {
             Ok(mut client) => loop {
                 if let Err(ended) = self.round(&mut client) {
                     break ended;
@@ -294,7 +294,7 @@ impl Observer {
 
     /// Reads until the connection dies.
     pub fn live(&mut self, port: u16) -> Ended {
-        let Ok(mut client) = Client::connect(("127.0.0.1", port), PATIENCE) else {
+        let Ok(mut client) = Client::connect(("127.0.0.1", port), TIMEOUT) else {
             return Ended::Disconnected;
         };
         loop {

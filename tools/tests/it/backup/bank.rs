@@ -9,7 +9,7 @@ use super::*;
 
 const ACCOUNTS: u64 = 40;
 
-pub(super) fn site(place: &Place, name: &str, nodes: u16, offset: u16) -> Site {
+pub(super) fn site(place: &TestDirectory, name: &str, nodes: u16, offset: u16) -> Site {
     let port = 12_000 + (std::process::id() % 64) as u16 * 200 + offset;
     let (dir, server) = (place.dir.join(name), Some(place.program.clone()));
     Site::new(&Options { nodes, port, dir, memory: "128MiB".into(), server }, None)
@@ -46,7 +46,7 @@ fn transfer(mut client: Client, teller: usize, acknowledged: &AtomicU64, stops: 
 /// B1
 #[test]
 fn a_backup_under_transfers_and_splits_seeds_a_cluster_of_another_size() {
-    let Some(place) = Place::new("backup-bank") else { return };
+    let Some(place) = TestDirectory::new("backup-bank") else { return };
     let old = site(&place, "old", 3, 70);
     let running = start(&old, 0..3, &["--groups", "2"]);
     let address = format!("127.0.0.1:{}", old.servers[0].0.port);

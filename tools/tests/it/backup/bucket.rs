@@ -6,7 +6,7 @@ use crate::migrate::fill;
 #[test]
 #[ignore = "needs `minio` in PATH; `.ci/run backup` runs it"]
 fn minio_holds_a_chain_of_backups() {
-    let place = Place::new("backup-minio").expect("the server is built");
+    let place = TestDirectory::new("backup-minio").expect("the server is built");
     let address = format!("127.0.0.1:{}", free_port().expect("a port is free"));
     std::fs::create_dir_all(place.dir.join("minio/bucket")).expect("it is writable");
     let mut minio = Command::new("minio");
@@ -45,7 +45,7 @@ fn minio_holds_a_chain_of_backups() {
 
 #[test]
 fn a_wrong_destination_is_explained() {
-    let Some(place) = Place::new("backup-destination") else { return };
+    let Some(place) = TestDirectory::new("backup-destination") else { return };
     let endpoint = format!("--s3-endpoint http://127.0.0.1:{}", free_port().expect("a port is free"));
     place.fails("backup list --from missing", "it is not a directory");
     place.fails("backup list --from ftp://bucket", "ftp:// is not supported");

@@ -7,7 +7,7 @@ use crate::migrate::fill;
 
 #[test]
 fn a_chain_restores_all_types_with_users_and_scripts() {
-    let Some(place) = Place::new("backup-chain") else { return };
+    let Some(place) = TestDirectory::new("backup-chain") else { return };
     let mut node = place.start("data");
     let create = format!("backup create --to b --address {}", node.address);
     fill(&mut node.client);
@@ -53,7 +53,7 @@ fn a_chain_restores_all_types_with_users_and_scripts() {
 
 #[test]
 fn damage_is_refused_with_its_place_and_a_restore_resumes_after_the_repair() {
-    let Some(place) = Place::new("backup-damage") else { return };
+    let Some(place) = TestDirectory::new("backup-damage") else { return };
     let mut node = place.start("data");
     write_large(&mut node.client, 10);
     let create = format!("backup create --to b --address {}", node.address);
@@ -91,7 +91,7 @@ fn damage_is_refused_with_its_place_and_a_restore_resumes_after_the_repair() {
 
 #[test]
 fn a_failed_backup_releases_its_snapshot_and_is_resumed() {
-    let Some(place) = Place::new("backup-resume") else { return };
+    let Some(place) = TestDirectory::new("backup-resume") else { return };
     let mut node = place.start("data");
     write_large(&mut node.client, 10);
     let create = format!("backup create --to b --address {}", node.address);
@@ -112,7 +112,7 @@ fn a_failed_backup_releases_its_snapshot_and_is_resumed() {
 
 #[test]
 fn an_archive_restores_each_of_its_times() {
-    let Some(place) = Place::new("backup-archive") else { return };
+    let Some(place) = TestDirectory::new("backup-archive") else { return };
     let mut node = place.start("data");
     call(&mut node.client, "MSET a 1 b 1");
     let archive =
@@ -149,7 +149,7 @@ fn an_archive_restores_each_of_its_times() {
 
 #[test]
 fn an_idle_archive_survives_the_pruning_of_its_chain() {
-    let Some(place) = Place::new("backup-rebase") else { return };
+    let Some(place) = TestDirectory::new("backup-rebase") else { return };
     let mut node = place.start("data");
     let target = format!("--to b --address {}", node.address);
     let archive = place.spawn(&format!("backup archive --interval 1 {target}"), "archive.log");
@@ -164,7 +164,7 @@ fn an_idle_archive_survives_the_pruning_of_its_chain() {
 
 #[test]
 fn an_encrypted_backup_needs_its_key() {
-    let Some(place) = Place::new("backup-key") else { return };
+    let Some(place) = TestDirectory::new("backup-key") else { return };
     let mut node = place.start("data");
     call(&mut node.client, "SET secret-name secret-value");
     let create = format!("backup create --to b --address {}", node.address);
@@ -207,7 +207,7 @@ fn an_encrypted_backup_needs_its_key() {
 
 #[test]
 fn a_stored_chain_of_format_1_restores() {
-    let Some(place) = Place::new("backup-format-1") else { return };
+    let Some(place) = TestDirectory::new("backup-format-1") else { return };
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/compat/stores/backup-format-1.tar.gz");
     let tar = Command::new("tar").args(["--no-same-owner", "-xzf", archive]).current_dir(&place.dir).status();
     assert!(tar.expect("tar is installed").success());

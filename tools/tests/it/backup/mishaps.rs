@@ -8,7 +8,7 @@ use super::*;
 
 #[test]
 fn a_destination_refuses_another_cluster() {
-    let Some(place) = Place::new("backup-foreign") else { return };
+    let Some(place) = TestDirectory::new("backup-foreign") else { return };
     let (mut node, empty) = (place.start("data"), place.start("empty"));
     call(&mut node.client, "SET a 1");
     place.says(&format!("backup create --to b --address {}", node.address), "full backup");
@@ -27,7 +27,7 @@ fn a_destination_refuses_another_cluster() {
 
 #[test]
 fn an_archive_fails_over_and_avoids_an_empty_server_at_its_address() {
-    let Some(place) = Place::new("backup-failover") else { return };
+    let Some(place) = TestDirectory::new("backup-failover") else { return };
     let site = bank::site(&place, "cluster", 3, 75);
     let mut running = bank::start(&site, 0..3, &[]);
     let ((first, cpu, _), mut client) = (&site.servers[0], site.connect(1, START).unwrap());
@@ -55,7 +55,7 @@ fn an_archive_fails_over_and_avoids_an_empty_server_at_its_address() {
 
 #[test]
 fn an_archive_outlasts_a_rotation_and_a_lost_chain_and_exports_its_time() {
-    let Some(place) = Place::new("backup-rotation") else { return };
+    let Some(place) = TestDirectory::new("backup-rotation") else { return };
     let mut node = place.start("data");
     let use_key = |secret| {
         std::fs::write(place.dir.join("next"), KeyRing::with_key([secret; 32]).to_text()).unwrap();
@@ -85,7 +85,7 @@ fn an_archive_outlasts_a_rotation_and_a_lost_chain_and_exports_its_time() {
 
 #[test]
 fn data_and_backups_are_private_in_existing_directories() {
-    let Some(place) = Place::new("backup-private") else { return };
+    let Some(place) = TestDirectory::new("backup-private") else { return };
     let dirs = ["data", "b", "restored"].map(|name| place.dir.join(name));
     dirs.iter().for_each(|dir| std::fs::create_dir_all(dir).unwrap());
     let mut node = place.start("data");
@@ -101,7 +101,7 @@ fn data_and_backups_are_private_in_existing_directories() {
 
 #[test]
 fn prune_keeps_the_last_point_from_before_a_claim() {
-    let Some(place) = Place::new("backup-unclaimed") else { return };
+    let Some(place) = TestDirectory::new("backup-unclaimed") else { return };
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/compat/stores/backup-format-1.tar.gz");
     let tar = Command::new("tar").args(["--no-same-owner", "-xzf", archive]).current_dir(&place.dir).status();
     assert!(tar.unwrap().success());
@@ -114,7 +114,7 @@ fn prune_keeps_the_last_point_from_before_a_claim() {
 
 #[test]
 fn prune_keeps_a_point_of_another_cluster_that_it_cannot_read() {
-    let Some(place) = Place::new("backup-unreadable") else { return };
+    let Some(place) = TestDirectory::new("backup-unreadable") else { return };
     let [old, new] = ["old", "new"].map(|name| place.start(name));
     std::fs::write(place.dir.join("key"), KeyRing::with_key([1; 32]).to_text()).unwrap();
     place.says(&format!("backup create --to b --encryption-key-file key --address {}", old.address), "full");
@@ -127,7 +127,7 @@ fn prune_keeps_a_point_of_another_cluster_that_it_cannot_read() {
 
 #[test]
 fn a_backup_after_a_rotation_needs_no_old_key() {
-    let Some(place) = Place::new("backup-old-key") else { return };
+    let Some(place) = TestDirectory::new("backup-old-key") else { return };
     let (mut node, mut ring) = (place.start("data"), KeyRing::with_key([1; 32]));
     let save = |ring: &KeyRing| std::fs::write(place.dir.join("key"), ring.to_text()).unwrap();
     save(&ring);
@@ -149,7 +149,7 @@ fn a_backup_after_a_rotation_needs_no_old_key() {
 
 #[test]
 fn an_archive_leaves_a_node_that_answers_but_cannot_serve() {
-    let Some(place) = Place::new("backup-removed") else { return };
+    let Some(place) = TestDirectory::new("backup-removed") else { return };
     let site = bank::site(&place, "cluster", 3, 85);
     let _running = bank::start(&site, 0..3, &["--request-timeout=3000"]);
     let flags = format!("--to b --interval 1 --address 127.0.0.1:{}", site.servers[0].0.port);

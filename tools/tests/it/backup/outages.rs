@@ -75,7 +75,7 @@ fn serve(bucket: &Mutex<Bucket>, mut stream: &TcpStream) -> io::Result<()> {
 
 #[test]
 fn an_outage_of_the_bucket_is_outlasted_and_is_not_damage() {
-    let Some(place) = Place::new("backup-outage") else { return };
+    let Some(place) = TestDirectory::new("backup-outage") else { return };
     let (listener, bucket) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Bucket>>::default());
     let (address, served) = (listener.local_addr().unwrap(), bucket.clone());
     std::thread::spawn(move || {

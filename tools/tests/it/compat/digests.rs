@@ -7,7 +7,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use pinion_io::disk::rehearsal::Rehearsal;
+use pinion_io::disk::rehearsal::DryRun;
 use pinion_shard::directory::recovery;
 use pinion_tools::key::KeyFile;
 
@@ -26,7 +26,7 @@ fn replayed(dir: &Path) -> String {
     };
     let mut lines = String::new();
     for node in (1..).map(|number| format!("node-{number}")).take_while(|node| dir.join(node).exists()) {
-        let mut disk = Rehearsal::new(dir.join(&node)).expect("the directory exists");
+        let mut disk = DryRun::new(dir.join(&node)).expect("the directory exists");
         for (group, (entry, digest)) in
             pinion_shard::directory::recovery::digests(&mut disk, &options).expect("the logs replay")
         {

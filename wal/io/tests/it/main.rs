@@ -1,3 +1,3 @@
 //! Tests that need the simulated disk.
 
-mod twin;
+mod dual_copy;

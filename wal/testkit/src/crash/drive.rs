@@ -10,7 +10,7 @@ use pinion_io::disk::{Disk, Driver, run_until};
 use pinion_wal::{GroupId, LogId, OpenError, Options, Recovered, Wal, rehome};
 
 use super::model::Model;
-use super::script::{Script, Step};
+use super::script::{Script, ScriptStep};
 use super::{Plan, Report, Workload};
 use crate::disk::{Faults, Image, Pattern, SimDisk};
 
@@ -227,19 +227,19 @@ fn live(driver: &mut Observed, script: &mut Script, steps: &mut usize) -> Option
             _ => unreachable!("one log"),
         };
         let mut operations = match step {
-            Step::Appended => 0,
-            Step::Flush { idle, operations } => {
+            ScriptStep::Appended => 0,
+            ScriptStep::Flush { idle, operations } => {
                 now = now.plus_micros(if idle { 3_000 } else { 5 });
                 wal.flush(now, idle);
                 operations
             }
-            Step::Settle => STUCK,
-            Step::Rewrite => {
+            ScriptStep::Settle => STUCK,
+            ScriptStep::Rewrite => {
                 wal.rewrite_oldest();
                 0
             }
-            Step::Reopen => return take(&models),
-            Step::Rekey(ring) => {
+            ScriptStep::Reopen => return take(&models),
+            ScriptStep::Rekey(ring) => {
                 disk.keys().replace(ring).expect("it has all keys");
                 0
             }
@@ -356,9 +356,9 @@ fn faulty_life(plan: &Plan, seed: u64, nth: u64, for_ever: bool) -> (Model, SimD
     let mut now = Mono(1);
     for _ in 0..plan.steps {
         let operations = match script.step(&mut wal, &mut model) {
-            Step::Flush { operations, .. } => operations,
-            Step::Settle => 50,
-            Step::Rekey(ring) => {
+            ScriptStep::Flush { operations, .. } => operations,
+            ScriptStep::Settle => 50,
+            ScriptStep::Rekey(ring) => {
                 disk.keys().replace(ring).expect("it has all keys");
                 0
             }

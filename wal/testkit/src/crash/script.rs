@@ -13,7 +13,7 @@ const GROUPS: u32 = 5;
 const LAGGARD: GroupId = GroupId(1);
 
 /// What to do next.
-pub(super) enum Step {
+pub(super) enum ScriptStep {
     /// A record was appended.
     Appended,
     /// Flush, and let so many operations complete.
@@ -48,19 +48,19 @@ impl Script {
     }
 
     /// Appends a record, or says what else to do.
-    pub fn step(&mut self, wal: &mut Wal, model: &mut Model) -> Step {
+    pub fn step(&mut self, wal: &mut Wal, model: &mut Model) -> ScriptStep {
         match self.rng.u32(..100) {
             0..60 => {
                 self.append(wal, model);
-                Step::Appended
+                ScriptStep::Appended
             }
-            60..90 => Step::Flush { idle: self.rng.bool(), operations: self.rng.usize(0..4) },
-            90..93 => Step::Settle,
-            93..96 if matches!(self.workload, Workload::Rewrite | Workload::Reopen) => Step::Rewrite,
-            96..98 if self.workload == Workload::Reopen => Step::Reopen,
-            93 if self.workload == Workload::Rekey => Step::Reopen,
-            94 if self.workload == Workload::Rekey => Step::Rekey(KeyRing::simulated(self.rng.u64(..))),
-            _ => Step::Flush { idle: true, operations: 8 },
+            60..90 => ScriptStep::Flush { idle: self.rng.bool(), operations: self.rng.usize(0..4) },
+            90..93 => ScriptStep::Settle,
+            93..96 if matches!(self.workload, Workload::Rewrite | Workload::Reopen) => ScriptStep::Rewrite,
+            96..98 if self.workload == Workload::Reopen => ScriptStep::Reopen,
+            93 if self.workload == Workload::Rekey => ScriptStep::Reopen,
+            94 if self.workload == Workload::Rekey => ScriptStep::Rekey(KeyRing::simulated(self.rng.u64(..))),
+            _ => ScriptStep::Flush { idle: true, operations: 8 },
         }
     }
 

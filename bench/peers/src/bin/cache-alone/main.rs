@@ -7,8 +7,10 @@
 //! pushes out another. The bytes of blocks are not touched.
 
 #[expect(dead_code, reason = "only blocks are cached here")]
-#[path = "../../../../../lsm/src/cache.rs"]
-mod cache;
+#[path = "../../../../../lsm/src"]
+mod lsm {
+    pub mod cache;
+}
 mod stand_ins;
 #[path = "../../../../src/trace.rs"]
 mod trace;
@@ -18,7 +20,8 @@ use std::rc::Rc;
 
 use clap::{Parser, ValueEnum};
 
-use stand_ins::{blob, format, gate, ids, row_cache, slab, table};
+use lsm::cache;
+use stand_ins::{blob, format, ids, row_cache, semaphore, slab, table};
 use table::block::Block;
 use table::{Meta, Partition};
 use trace::Trace;

@@ -91,11 +91,11 @@ pub mod blob {
     }
 }
 
-pub mod gate {
+pub mod semaphore {
     #[derive(Clone)]
-    pub struct Throttle;
+    pub struct ByteSemaphore;
 
-    impl Throttle {
+    impl ByteSemaphore {
         pub fn new(_bytes_max: usize) -> Self {
             Self
         }

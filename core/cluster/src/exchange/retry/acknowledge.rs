@@ -63,7 +63,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             } else if let Some(identity) = self.retries().identify_attempts(group) {
                 batch.identify(&identity);
             }
-            self.state.departures[destination].push_finished(group, flight, batch);
+            self.state.outbound_buffers[destination].push_finished(group, flight, batch);
         }
     }
 }

@@ -15,7 +15,7 @@ use pinion_state::{Read, Reply, ReplyError};
 use pinion_wal::GroupId;
 
 use super::{Recipient, Retries};
-use crate::exchange::depart::{After, Target};
+use crate::exchange::outbound::{After, Target};
 
 /// A flight keeps buffers up to this size for its next use.
 const BUFFER_BYTES_KEPT: usize = 4 << 10;

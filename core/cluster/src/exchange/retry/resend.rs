@@ -7,8 +7,8 @@ use pinion_wal::GroupId;
 use super::reads::{Due, WithheldRead};
 use super::writes::BatchCopy;
 use super::{IDENTITY_MARGIN_MS, Retries, Terms};
-use crate::exchange::depart::After;
 use crate::exchange::message::{Item, Items};
+use crate::exchange::outbound::After;
 use crate::exchange::{Collector, Context};
 use crate::routing::owner::Owner;
 
@@ -56,7 +56,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 continue;
             }
             let flights = self.collector.flights();
-            let joined = self.state.departures[destination].push_read(
+            let joined = self.state.outbound_buffers[destination].push_read(
                 target,
                 &read,
                 After::Nothing,
@@ -92,8 +92,8 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         let (node, core) = (self.state.node, self.state.core);
         let Some(retries) = self.collector.flights().retries_mut() else { return };
         let mut reads = Vec::new();
-        for (destination, departure) in self.state.departures.iter_mut().enumerate() {
-            departure.retain_batches(|open| {
+        for (destination, outbound_buffer) in self.state.outbound_buffers.iter_mut().enumerate() {
+            outbound_buffer.retain_batches(|open| {
                 let mut batch = open.finish(node, core);
                 let may_leave = retries.keep_batch(open.flight, &mut batch, destination);
                 open.finished = Some(batch);
@@ -152,7 +152,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 self.collector.counters().requests_retried += withheld.len() as u64;
                 self.collector.flights().restore(flight, withheld);
                 self.collector.flights().relaunch(flight);
-                self.state.departures[destination].push_finished(group, flight, bytes);
+                self.state.outbound_buffers[destination].push_finished(group, flight, bytes);
             }
         }
     }

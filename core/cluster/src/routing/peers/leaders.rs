@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use pinion_io::collect::CollectTree as _;
-use pinion_protocol::card::Card;
 use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::handshake::Handshake;
 use pinion_shard::Led;
 use pinion_state::limits::MEMBERS_MAX;
 use pinion_state::{CLOCK_GROUP, FIRST_DATA_GROUP, NodeId};
@@ -180,8 +180,8 @@ impl Leaders {
     }
 
     /// Notes the members that the first core has reached.
-    pub(crate) fn note_reached<'a>(&self, cards: impl Iterator<Item = &'a Card>) {
-        let reached = cards.map(|card| (card.node, card.endpoint())).collect_tree();
+    pub(crate) fn note_reached<'a>(&self, handshakes: impl Iterator<Item = &'a Handshake>) {
+        let reached = handshakes.map(|handshake| (handshake.node, handshake.endpoint())).collect_tree();
         *self.reached.lock().unwrap_or_else(PoisonError::into_inner) = reached;
     }
 

@@ -32,10 +32,10 @@ use bytes::Bytes;
 use discovery::Lookup;
 use pinion_io::Mono;
 use pinion_io::collect::CollectTree as _;
-use pinion_protocol::card::{Card, Change, PROTOCOL_OF_PARTS};
 use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::handshake::{Change, Handshake, PROTOCOL_OF_PARTS};
 use pinion_protocol::packet::{self, BODY_BYTES_MAX, Broken, GREETING_BYTES_MAX, Kind};
-use pinion_runtime::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
 use pinion_runtime::{ConnId, Event, Inbox, Outbox};
 use pinion_shard::consensus::peer::{Frame, Urgency};
 use pinion_state::limits::MEMBERS_MAX;
@@ -43,7 +43,7 @@ use pinion_state::members::{Level, Members};
 use pinion_state::{CoreId, NodeId};
 use stream::Stream;
 
-use super::{AHEAD_BYTES_MAX, GuestNames, PLACES_MAX};
+use super::{AHEAD_BYTES_MAX, PLACES_MAX, RemoteRequesterNames};
 
 /// Connections are looked at so often, in milliseconds.
 const LOOK_MS: u64 = 100;
@@ -60,7 +60,7 @@ const AGAIN_MS: u64 = 200;
 /// A node that others told of, and that has not shown itself to be a member, is forgotten after so many milliseconds.
 const STRANGE_MS_MAX: u64 = 60_000;
 /// Connections from other nodes, at most, for every [`MEMBERS_MAX`] nodes that this core knows.
-const GUESTS_MAX: usize = 250;
+const REMOTE_REQUESTERS_MAX: usize = 250;
 /// So many names of guests stay free, so that none is used again at once.
 const SPARE_NAMES: usize = 5;
 
@@ -110,7 +110,7 @@ struct Peer {
     /// Of its first core.
     address: Endpoint,
     /// What it said of itself last.
-    card: Option<Card>,
+    handshake: Option<Handshake>,
     state: State,
     /// Whether the core with the same number could not be reached: then the first one is tried, which is always there. The node may
     /// have come back on fewer cores.
@@ -138,12 +138,21 @@ enum Known {
 impl Peer {
     fn new(address: Endpoint, known: Known) -> Self {
         let (state, told) = (State::Down(Mono(0)), String::new());
-        Self { address, card: None, state, missed: false, told, known, remembered: None, reported_blocks: 0 }
+        Self {
+            address,
+            handshake: None,
+            state,
+            missed: false,
+            told,
+            known,
+            remembered: None,
+            reported_blocks: 0,
+        }
     }
 
     /// Where the core that has the groups of `core` listens, or the first one.
     fn address_for(&self, core: CoreId) -> Endpoint {
-        let same = self.card.as_ref().map_or(core.0, |card| core.0 % card.cores.max(1));
+        let same = self.handshake.as_ref().map_or(core.0, |handshake| core.0 % handshake.cores.max(1));
         let ahead = if self.missed { 0 } else { same };
         self.address.with_port(self.address.port().saturating_add(ahead))
     }
@@ -158,7 +167,7 @@ impl Peer {
 
 /// A connection that another core made.
 #[derive(Debug)]
-struct Guest {
+struct RemoteRequester {
     stream: Stream,
     /// Under which name it asks.
     name: CoreId,
@@ -171,7 +180,7 @@ struct Guest {
     start: Option<(u64, starts::Start)>,
 }
 
-impl Guest {
+impl RemoteRequester {
     /// Tells it that this core is there.
     fn pong(&mut self) {
         self.answered_at = self.stream.heard_at;
@@ -183,19 +192,19 @@ impl Guest {
 #[derive(Clone, Copy)]
 enum Whose {
     Peer(usize),
-    Guest(usize),
+    RemoteRequester(usize),
 }
 
 /// See the module page.
 #[derive(Debug)]
 pub struct Links {
-    own: Card,
+    own: Handshake,
     /// The replication factor in force, if it is no longer that of the first start.
     pub(crate) changed_factor: Option<u8>,
     /// The level in force that the guests were told of.
     announced: Level,
     peers: Vec<Peer>,
-    guests: Vec<Guest>,
+    remote_requesters: Vec<RemoteRequester>,
     /// Numbers are used again only after all others.
     last_number: u16,
     lookup: Lookup,
@@ -213,7 +222,7 @@ pub struct Links {
 impl Links {
     /// Connections to the nodes at `addresses` and to the named nodes in `own`, which is this core's card.
     #[must_use]
-    pub fn new(own: Card, addresses: &[SocketAddr], unsent_bytes_max: usize) -> Self {
+    pub fn new(own: Handshake, addresses: &[SocketAddr], unsent_bytes_max: usize) -> Self {
         let others =
             Endpoint::join(addresses, &own.named_nodes).into_iter().filter(|node| *node != own.endpoint());
         Self {
@@ -221,7 +230,7 @@ impl Links {
             own,
             changed_factor: None,
             announced: Level(0),
-            guests: Vec::new(),
+            remote_requesters: Vec::new(),
             last_number: 0,
             lookup: Lookup::default(),
             starts: starts::Starts::default(),
@@ -241,13 +250,13 @@ impl Links {
     }
 
     /// The other members' cards, as far as they are known, by their places.
-    pub fn cards(&self) -> impl Iterator<Item = Option<&Card>> {
-        (0..self.peers.len()).map(|place| self.card_at(place))
+    pub fn handshakes(&self) -> impl Iterator<Item = Option<&Handshake>> {
+        (0..self.peers.len()).map(|place| self.handshake_at(place))
     }
 
     /// The card of the member in a place.
-    pub(crate) fn card_at(&self, place: usize) -> Option<&Card> {
-        self.peers.get(place).filter(|peer| self.is_member(peer))?.card.as_ref()
+    pub(crate) fn handshake_at(&self, place: usize) -> Option<&Handshake> {
+        self.peers.get(place).filter(|peer| self.is_member(peer))?.handshake.as_ref()
     }
 
     /// How many places there are. It never falls.
@@ -256,8 +265,8 @@ impl Links {
     }
 
     /// How this node names its guests.
-    pub(crate) fn guest_names(&self) -> GuestNames {
-        GuestNames::new(self.own.cores)
+    pub(crate) fn remote_requester_names(&self) -> RemoteRequesterNames {
+        RemoteRequesterNames::new(self.own.cores)
     }
 
     /// The members, as far as this node knows.
@@ -281,13 +290,19 @@ impl Links {
 
     /// Tells somebody who wants other members how that stands: who is one by now, or why nothing will change.
     pub fn answer_change(&mut self, name: CoreId, refusal: Option<&str>) {
-        let card = self.card(None);
-        let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == name) else { return };
+        let handshake = self.handshake(None);
+        let Some(remote_requester) =
+            self.remote_requesters.iter_mut().find(|remote_requester| remote_requester.name == name)
+        else {
+            return;
+        };
         match refusal {
-            Some(why) => packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(why.as_bytes())),
-            None => packet::put(&mut guest.stream.out, Kind::Welcome, |out| out.extend(card)),
+            Some(why) => {
+                packet::put(&mut remote_requester.stream.out, Kind::Refusal, |out| out.extend(why.as_bytes()))
+            }
+            None => packet::put(&mut remote_requester.stream.out, Kind::Welcome, |out| out.extend(handshake)),
         }
-        guest.stream.is_over = true;
+        remote_requester.stream.is_over = true;
     }
 
     /// Bytes that one node may leave untaken.
@@ -296,13 +311,15 @@ impl Links {
     }
 
     /// What this node says of itself.
-    fn card(&self, dialed: Option<Endpoint>) -> Vec<u8> {
+    fn handshake(&self, dialed: Option<Endpoint>) -> Vec<u8> {
         let (known, known_names) = Endpoint::split(&self.successors());
-        Card { known, known_names, dialed, ..self.own.clone() }.to_bytes()
+        Handshake { known, known_names, dialed, ..self.own.clone() }.to_bytes()
     }
 
     fn is_member(&self, peer: &Peer) -> bool {
-        peer.card.as_ref().is_some_and(|card| self.own.members.binary_search(&card.node).is_ok())
+        peer.handshake
+            .as_ref()
+            .is_some_and(|handshake| self.own.members.binary_search(&handshake.node).is_ok())
     }
 
     /// Takes note of where members are, so that this core connects to them as well.
@@ -333,7 +350,8 @@ impl Links {
     #[must_use]
     pub fn place_of(&self, node: NodeId) -> Option<usize> {
         self.peers.iter().position(|peer| {
-            matches!(peer.state, State::Up(..)) && peer.card.as_ref().is_some_and(|card| card.node == node.0)
+            matches!(peer.state, State::Up(..))
+                && peer.handshake.as_ref().is_some_and(|handshake| handshake.node == node.0)
         })
     }
 
@@ -353,7 +371,7 @@ impl Links {
     ) -> bool {
         match event {
             Event::Reached { ticket, conn } => self.reached(ticket as usize, conn, now, outbox),
-            Event::GuestCame { conn } => self.come(conn, now, outbox),
+            Event::RemoteRequesterCame { conn } => self.come(conn, now, outbox),
             Event::Received { conn, chunk } => {
                 let Some(whose) = self.whose(conn) else { return false };
                 self.received(whose, inbox.bytes(chunk), now, outbox, news);
@@ -414,15 +432,18 @@ impl Links {
         }
         self.look_up_members(now);
         // On a slow way its pings come late: it would end the connection, and begin with these again, for ever.
-        let is_unanswered = |guest: &&mut Guest| {
-            guest.from.is_some() && guest.stream.heard_at >= guest.answered_at.plus_millis(PING_MS + LOOK_MS)
+        let is_unanswered = |remote_requester: &&mut RemoteRequester| {
+            remote_requester.from.is_some()
+                && remote_requester.stream.heard_at
+                    >= remote_requester.answered_at.plus_millis(PING_MS + LOOK_MS)
         };
-        self.guests.iter_mut().filter(is_unanswered).for_each(Guest::pong);
-        let is_over = |guest: &Guest| {
-            guest.stream.is_over || now >= guest.stream.heard_at.plus_millis(2 * SILENCE_MS_MAX)
+        self.remote_requesters.iter_mut().filter(is_unanswered).for_each(RemoteRequester::pong);
+        let is_over = |remote_requester: &RemoteRequester| {
+            remote_requester.stream.is_over
+                || now >= remote_requester.stream.heard_at.plus_millis(2 * SILENCE_MS_MAX)
         };
-        while let Some(place) = self.guests.iter().position(is_over) {
-            self.end(Whose::Guest(place), "", now, outbox, news);
+        while let Some(place) = self.remote_requesters.iter().position(is_over) {
+            self.end(Whose::RemoteRequester(place), "", now, outbox, news);
         }
     }
 
@@ -438,8 +459,8 @@ impl Links {
         for place in 0..self.peers.len() {
             self.end(Whose::Peer(place), "", now, outbox, news);
         }
-        while !self.guests.is_empty() {
-            self.end(Whose::Guest(0), "", now, outbox, news);
+        while !self.remote_requesters.is_empty() {
+            self.end(Whose::RemoteRequester(0), "", now, outbox, news);
         }
     }
 
@@ -486,31 +507,40 @@ impl Links {
 
     /// Ends the connection of a guest that said what makes no sense.
     pub fn turn_out(&mut self, name: CoreId) {
-        self.guests
+        self.remote_requesters
             .iter_mut()
-            .filter(|guest| guest.name == name)
-            .for_each(|guest| guest.stream.is_over = true);
+            .filter(|remote_requester| remote_requester.name == name)
+            .for_each(|remote_requester| remote_requester.stream.is_over = true);
     }
 
     /// Whether replies to a guest may carry values. One guest at a time may overdraw its share.
     pub(crate) fn has_room_for_values(&self, to: CoreId) -> bool {
         let most = self.unsent_by_one();
-        let mut full = self.guests.iter().filter(|guest| !guest.stream.has_room(most));
-        let Some(own) = full.clone().find(|guest| guest.name == to) else { return true };
-        own.stream.has_room(most + OVERDRAFT_BYTES_MAX) && full.all(|guest| guest.name == to)
+        let mut full =
+            self.remote_requesters.iter().filter(|remote_requester| !remote_requester.stream.has_room(most));
+        let Some(own) = full.clone().find(|remote_requester| remote_requester.name == to) else {
+            return true;
+        };
+        own.stream.has_room(most + OVERDRAFT_BYTES_MAX)
+            && full.all(|remote_requester| remote_requester.name == to)
     }
 
     /// Sends replies to a guest. If it has left it needs none.
     pub fn replies(&mut self, to: CoreId, items: &[u8]) {
         // Values stop at the overdraft, so only a guest that does not read reaches this limit.
         let most = self.unsent_by_one() + OVERDRAFT_BYTES_MAX + BODY_BYTES_MAX;
-        let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == to && !guest.stream.is_over)
+        let Some(remote_requester) = self
+            .remote_requesters
+            .iter_mut()
+            .find(|remote_requester| remote_requester.name == to && !remote_requester.stream.is_over)
         else {
             return;
         };
-        guest.stream.is_over = !guest.stream.has_room(most);
-        if !guest.stream.is_over {
-            guest.stream.put_in_order(Kind::Replies, items.len(), |out| out.extend_from_slice(items));
+        remote_requester.stream.is_over = !remote_requester.stream.has_room(most);
+        if !remote_requester.stream.is_over {
+            remote_requester
+                .stream
+                .put_in_order(Kind::Replies, items.len(), |out| out.extend_from_slice(items));
         }
     }
 
@@ -518,7 +548,7 @@ impl Links {
     pub fn flush(&mut self, outbox: &mut Outbox) {
         let peers = self.peers.iter_mut().filter_map(Peer::stream);
         peers
-            .chain(self.guests.iter_mut().map(|guest| &mut guest.stream))
+            .chain(self.remote_requesters.iter_mut().map(|remote_requester| &mut remote_requester.stream))
             .for_each(|stream| stream.flush(outbox));
     }
 
@@ -527,14 +557,19 @@ impl Links {
             State::Greeting(stream) | State::Up(stream, _) => stream.conn == conn,
             State::Down(_) | State::Dialing(_) => false,
         };
-        let guest = || self.guests.iter().position(|guest| guest.stream.conn == conn).map(Whose::Guest);
-        self.peers.iter().position(|peer| is_of(&peer.state)).map(Whose::Peer).or_else(guest)
+        let remote_requester = || {
+            self.remote_requesters
+                .iter()
+                .position(|remote_requester| remote_requester.stream.conn == conn)
+                .map(Whose::RemoteRequester)
+        };
+        self.peers.iter().position(|peer| is_of(&peer.state)).map(Whose::Peer).or_else(remote_requester)
     }
 
     fn stream(&mut self, whose: Whose) -> &mut Stream {
         match whose {
             Whose::Peer(place) => self.peers[place].stream().expect("it was found by its connection"),
-            Whose::Guest(place) => &mut self.guests[place].stream,
+            Whose::RemoteRequester(place) => &mut self.remote_requesters[place].stream,
         }
     }
 
@@ -558,21 +593,23 @@ impl Links {
     }
 
     fn come(&mut self, conn: ConnId, now: Mono, outbox: &mut Outbox) {
-        let (names, nodes) = (self.guest_names(), self.own.members.len().max(self.peers.len()).max(1));
-        let guests_max =
-            (GUESTS_MAX * nodes.div_ceil(MEMBERS_MAX)).min(usize::from(names.per_core()) - SPARE_NAMES);
-        if self.guests.len() >= guests_max || self.stopped || !self.starts.may_connect() {
+        let (names, nodes) =
+            (self.remote_requester_names(), self.own.members.len().max(self.peers.len()).max(1));
+        let remote_requesters_max = (REMOTE_REQUESTERS_MAX * nodes.div_ceil(MEMBERS_MAX))
+            .min(usize::from(names.per_core()) - SPARE_NAMES);
+        if self.remote_requesters.len() >= remote_requesters_max || self.stopped || !self.starts.may_connect()
+        {
             return outbox.close(conn);
         }
         let name = loop {
             self.last_number = (self.last_number + 1) % names.per_core();
             let name = names.name(CoreId(self.own.core), self.last_number);
-            if self.guests.iter().all(|guest| guest.name != name) {
+            if self.remote_requesters.iter().all(|remote_requester| remote_requester.name != name) {
                 break name;
             }
         };
-        self.guests.reserve_exact(1);
-        self.guests.push(Guest {
+        self.remote_requesters.reserve_exact(1);
+        self.remote_requesters.push(RemoteRequester {
             stream: Stream::new(conn, now),
             name,
             from: None,
@@ -592,14 +629,16 @@ impl Links {
         loop {
             let greeted = match whose {
                 Whose::Peer(place) => matches!(self.peers[place].state, State::Up(..)),
-                Whose::Guest(place) => self.guests[place].from.is_some(),
+                Whose::RemoteRequester(place) => self.remote_requesters[place].from.is_some(),
             };
             let most = if greeted { BODY_BYTES_MAX } else { GREETING_BYTES_MAX };
             let taken = match self.stream(whose).packets.next(most) {
                 Ok(None) => return,
                 Ok(Some((kind, body))) => match whose {
                     Whose::Peer(place) => self.peer_says(place, kind, body, now, news),
-                    Whose::Guest(place) => self.guest_says(place, kind, body, outbox, news),
+                    Whose::RemoteRequester(place) => {
+                        self.remote_requester_says(place, kind, body, outbox, news)
+                    }
                 },
                 Err(broken) => Err(broken.to_string()),
             };
@@ -621,32 +660,32 @@ impl Links {
         let peer = &mut self.peers[place];
         match (kind, &peer.state) {
             (Kind::Welcome, State::Greeting(_)) => {
-                let card = Card::read(&body)?;
-                if card.cluster.is_none() {
+                let handshake = Handshake::read(&body)?;
+                if handshake.cluster.is_none() {
                     return Err("it is still bootstrapping".to_owned());
                 }
-                if card.endpoint() != peer.address {
-                    return Err(answers_there(&card));
+                if handshake.endpoint() != peer.address {
+                    return Err(answers_there(&handshake));
                 }
-                if let Some(objection) = self.own.objection(&card) {
+                if let Some(objection) = self.own.objection(&handshake) {
                     return Err(objection);
                 }
-                self.starts.verify(self.own.node, card.node, &body)?;
+                self.starts.verify(self.own.node, handshake.node, &body)?;
                 let State::Greeting(mut stream) = std::mem::replace(&mut peer.state, State::Down(now)) else {
                     unreachable!("it was looked at")
                 };
-                if self.own.protocol_with(&card) >= Some(PROTOCOL_OF_PARTS) {
+                if self.own.protocol_with(&handshake) >= Some(PROTOCOL_OF_PARTS) {
                     stream.ahead_bytes_max = ahead_bytes_max;
                 }
                 peer.state = State::Up(stream, now.plus_millis(PING_MS));
                 (peer.missed, peer.reported_blocks) = (false, 0);
-                self.lookup.note(&card);
-                met(&card.known_endpoints(), news);
+                self.lookup.note(&handshake);
+                met(&handshake.known_endpoints(), news);
                 // A node that has changed its endpoint is no longer at the former one.
                 for former in self.peers.iter_mut().filter(|peer| !matches!(peer.state, State::Up(..))) {
-                    former.card.take_if(|former| former.node == card.node);
+                    former.handshake.take_if(|former| former.node == handshake.node);
                 }
-                self.peers[place].card = Some(discovery::without_long_lists(card));
+                self.peers[place].handshake = Some(discovery::without_long_lists(handshake));
                 if !self.peers[place].told.is_empty() {
                     self.tell(place, "");
                 }
@@ -662,7 +701,7 @@ impl Links {
         Ok(())
     }
 
-    fn guest_says(
+    fn remote_requester_says(
         &mut self,
         place: usize,
         kind: Kind,
@@ -670,9 +709,9 @@ impl Links {
         outbox: &mut Outbox,
         news: &mut Vec<News>,
     ) -> Result<(), String> {
-        let guest = &mut self.guests[place];
-        guest.start.take().into_iter().for_each(|start| self.starts.note(start));
-        match (kind, guest.from) {
+        let remote_requester = &mut self.remote_requesters[place];
+        remote_requester.start.take().into_iter().for_each(|start| self.starts.note(start));
+        match (kind, remote_requester.from) {
             (Kind::Hello, None) => return self.greet(place, &body, outbox, news),
             (Kind::Progress, Some(from)) => return self.starts.note_progress(from, &body),
             (Kind::Frame, Some((node, _))) => match frame_of(NodeId(node), &body) {
@@ -685,12 +724,12 @@ impl Links {
                     return Err(why);
                 }
             },
-            (Kind::Requests, Some(_)) => news.push(News::Requests(guest.name, body)),
+            (Kind::Requests, Some(_)) => news.push(News::Requests(remote_requester.name, body)),
             (Kind::Bus, Some(_)) => {
-                guest.bus = guest.bus.max(BusUse::Queries);
-                news.push(News::Bus(BusPeer::Guest(guest.name), body));
+                remote_requester.bus = remote_requester.bus.max(BusUse::Queries);
+                news.push(News::Bus(BusPeer::RemoteRequester(remote_requester.name), body));
             }
-            (Kind::Ping, Some(_)) if body.is_empty() => guest.pong(),
+            (Kind::Ping, Some(_)) if body.is_empty() => remote_requester.pong(),
             (Kind::Ping, Some(_)) => self.answer_lookup(place, &body),
             _ => return Err(Broken::Kind(kind as u8).to_string()),
         }
@@ -700,10 +739,10 @@ impl Links {
     /// Ends a connection, and says why if it was ours.
     fn end(&mut self, whose: Whose, why: &str, now: Mono, outbox: &mut Outbox, news: &mut Vec<News>) {
         let place = match whose {
-            Whose::Guest(place) => {
-                let guest = self.guests.swap_remove(place);
-                news.extend(guest.from.map(|_| News::Left(guest.name)));
-                return outbox.close(guest.stream.conn);
+            Whose::RemoteRequester(place) => {
+                let remote_requester = self.remote_requesters.swap_remove(place);
+                news.extend(remote_requester.from.map(|_| News::Left(remote_requester.name)));
+                return outbox.close(remote_requester.stream.conn);
             }
             Whose::Peer(place) => place,
         };
@@ -746,9 +785,9 @@ fn met(endpoints: &[Endpoint], news: &mut Vec<News>) {
     }
 }
 
-/// Why a link fails that was meant for another endpoint than that of `card`.
-fn answers_there(card: &Card) -> String {
-    format!("node {} answers there", card.endpoint())
+/// Why a link fails that was meant for another endpoint than that of `handshake`.
+fn answers_there(handshake: &Handshake) -> String {
+    format!("node {} answers there", handshake.endpoint())
 }
 
 /// What `node` has sent, or why nobody is to see it.

@@ -1,6 +1,6 @@
 //! CONFIG.
 
-use pinion_mesh::chore::Chore;
+use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::resp::Request;
 
 use crate::action::{Action, Local, Report};
@@ -54,7 +54,7 @@ pub(in crate::family) const CONFIG: &[Spec] = &[
         since: "2.8.0",
         summary: "Saves changed settings to the file that the server started with",
         complexity: "Reads and writes the whole file",
-        parse: |_| Ok(Action::Chore(Chore::RewriteConfig)),
+        parse: |_| Ok(Action::BlockingJob(BlockingJob::RewriteConfig)),
         ..EMPTY
     },
     Spec {

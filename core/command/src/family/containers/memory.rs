@@ -1,6 +1,6 @@
 //! MEMORY.
 
-use pinion_mesh::chore::Chore;
+use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::resp::{Request, parse_i64};
 use pinion_state::{ObjectField, Read};
 
@@ -39,7 +39,7 @@ pub(in crate::family) const MEMORY: &[Spec] = &[
     Spec {
         tips: "request_policy:all_shards response_policy:all_succeeded",
         complexity: "Grows with the size of the heap",
-        parse: |_| Ok(Action::Chore(Chore::TrimMemory)),
+        parse: |_| Ok(Action::BlockingJob(BlockingJob::TrimMemory)),
         ..row("memory|purge", "Gives free pages back to the operating system")
     },
     Spec {

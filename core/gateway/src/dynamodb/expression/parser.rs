@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use pinion_io::collect::CollectTree as _;
 
 use super::Scope;
-use super::path::{Path, Step};
+use super::path::{Path, PathSegment};
 use crate::dynamodb::error::{Error, Kind, Result, invalid, require};
 use crate::dynamodb::value::{DEPTH_MAX, Value};
 
@@ -176,9 +176,9 @@ impl<'a> Parser<'a> {
         let mut path = Path { attribute: self.name()?, steps: Vec::new() };
         loop {
             if self.eat(".") {
-                path.steps.push(Step::Name(self.name()?));
+                path.steps.push(PathSegment::Name(self.name()?));
             } else if self.eat("[") {
-                path.steps.push(Step::Index(self.peek().parse().map_err(|_| self.syntax_error())?));
+                path.steps.push(PathSegment::Index(self.peek().parse().map_err(|_| self.syntax_error())?));
                 self.rest = self.after_token();
                 self.expect("]")?;
             } else {

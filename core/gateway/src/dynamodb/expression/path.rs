@@ -7,7 +7,7 @@ use crate::dynamodb::error::{Error, Kind, Result, require};
 use crate::dynamodb::value::{Item, Value};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub enum PathSegment {
     Name(Rc<str>),
     Index(usize),
 }
@@ -16,10 +16,10 @@ pub enum Step {
 pub struct Path {
     /// The top-level attribute.
     pub attribute: Rc<str>,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<PathSegment>,
 }
 
-impl Step {
+impl PathSegment {
     fn get<'a>(&self, parent: &'a Value) -> Option<&'a Value> {
         match (self, parent) {
             (Self::Name(name), Value::Map(map)) => map.get(name),
@@ -55,7 +55,9 @@ impl Path {
         let Some((last, steps)) = self.steps.split_last() else { return Ok(()) };
         let top = item.get(&self.attribute);
         match (last, top.and_then(|top| steps.iter().try_fold(top, |value, step| step.get(value)))) {
-            (Step::Name(_), Some(Value::Map(_))) | (Step::Index(_), Some(Value::List(_))) => Ok(()),
+            (PathSegment::Name(_), Some(Value::Map(_))) | (PathSegment::Index(_), Some(Value::List(_))) => {
+                Ok(())
+            }
             _ => Err(invalid_path()),
         }
     }
@@ -68,8 +70,8 @@ impl Path {
         };
         let top = item.get_mut(&self.attribute);
         match (last, top.and_then(|top| steps.iter().try_fold(top, |value, step| step.get_mut(value)))) {
-            (Step::Name(name), Some(Value::Map(map))) => map.set(name, value),
-            (&Step::Index(index), Some(Value::List(list))) => match value {
+            (PathSegment::Name(name), Some(Value::Map(map))) => map.set(name, value),
+            (&PathSegment::Index(index), Some(Value::List(list))) => match value {
                 Some(value) if index < list.len() => list[index] = value,
                 None if index < list.len() => drop(list.remove(index)),
                 value => list.extend(value),
@@ -82,14 +84,14 @@ impl Path {
 
 /// A tree of paths that do not overlap. A leaf selects a whole value.
 #[derive(Debug, Default)]
-pub struct Projection(BTreeMap<Step, Projection>);
+pub struct Projection(BTreeMap<PathSegment, Projection>);
 
 impl Projection {
     pub(super) fn new<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Result<Self> {
         let mut root = Self::default();
         for path in paths {
             let (mut node, mut is_new, name) = (&mut root, true, &path.attribute);
-            for step in [Step::Name(name.clone())].iter().chain(&path.steps) {
+            for step in [PathSegment::Name(name.clone())].iter().chain(&path.steps) {
                 require!(is_new || !node.0.is_empty(), "Two document paths overlap with each other: {name}");
                 require!(
                     node.0
@@ -108,13 +110,13 @@ impl Projection {
 
     /// The top-level attributes that it selects from.
     pub fn attributes(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().filter_map(|step| if let Step::Name(name) = step { Some(&**name) } else { None })
+        self.0.keys().filter_map(|step| if let PathSegment::Name(name) = step { Some(&**name) } else { None })
     }
 
     pub fn apply(&self, item: &Item) -> Item {
-        let select = |(step, below): (&Step, &Self)| match step {
-            Step::Name(name) => Some((name.to_string(), below.select(item.get(name)?)?)),
-            Step::Index(_) => None,
+        let select = |(step, below): (&PathSegment, &Self)| match step {
+            PathSegment::Name(name) => Some((name.to_string(), below.select(item.get(name)?)?)),
+            PathSegment::Index(_) => None,
         };
         self.0.iter().filter_map(select).collect()
     }

@@ -15,7 +15,7 @@ use futures_util::{TryStreamExt as _, stream};
 use super::Kv;
 use super::format::{after, is_tombstone, prefix_of};
 use crate::ordered::KEY;
-use crate::store::{Error, Range, Step, stamped, timestamp_of};
+use crate::store::{Error, Range, RequestStep, stamped, timestamp_of};
 
 /// The rounds in one retention period.
 const ROUNDS: usize = 12;
@@ -124,13 +124,13 @@ impl Kv {
             let (records, mut deletes) = (self.store.read(range.clone()).await?, Vec::new());
             for (name, value) in &records {
                 if prefix_of(name) == hidden {
-                    deletes.push(Step::delete(KEY, name));
+                    deletes.push(RequestStep::delete(KEY, name));
                     continue;
                 }
                 deletes.extend(tombstone.take());
                 if timestamp_of(name) <= horizon {
                     prefix_of(name).clone_into(&mut hidden);
-                    tombstone = is_tombstone(value).then(|| Step::delete(KEY, name));
+                    tombstone = is_tombstone(value).then(|| RequestStep::delete(KEY, name));
                 }
             }
             let last = records.last().filter(|_| range.is_cut(&records));

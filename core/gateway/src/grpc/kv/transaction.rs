@@ -11,7 +11,7 @@ use super::scan::{Cursor, Output};
 use super::{Error, Kv, Pair, Scan, Version, append};
 use crate::ordered::KEY;
 use crate::pool::Reservation;
-use crate::store::{Range, Step, stamped};
+use crate::store::{Range, RequestStep, stamped};
 
 /// The most reads and writes of keys. A scan counts each key that it passes, and 1 more.
 const ENTRIES_MAX: usize = 10_000;
@@ -44,7 +44,7 @@ impl Usage {
 pub struct Transaction<'a> {
     kv: &'a Kv,
     start: u64,
-    expected: Vec<Step>,
+    expected: Vec<RequestStep>,
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     usage: Usage,
 }
@@ -151,7 +151,7 @@ impl Transaction<'_> {
         }
         let mut steps = self.expected;
         steps.extend(self.writes.into_iter().map(|(key, value)| append(&key, value.as_deref())));
-        steps.push(Step::Timestamp);
+        steps.push(RequestStep::Timestamp);
         self.kv.commit(&steps).await
     }
 
@@ -164,11 +164,11 @@ impl Transaction<'_> {
                 records = vec![(end.clone(), tagged(value.as_deref()))];
                 end.push(0);
             }
-            self.expected.push(Step::Expect(Range::new(KEY, &from, Some(&end), 1), records));
+            self.expected.push(RequestStep::Expect(Range::new(KEY, &from, Some(&end), 1), records));
             from = after(&prefix);
         }
         if to.as_ref().is_none_or(|to| from < *to) {
-            self.expected.push(Step::Expect(Range::new(KEY, &from, to.as_deref(), 1), Vec::new()));
+            self.expected.push(RequestStep::Expect(Range::new(KEY, &from, to.as_deref(), 1), Vec::new()));
         }
     }
 }

@@ -118,7 +118,12 @@ fn the_sweep_keeps_the_objects_of_a_bucket_whose_id_was_lost() {
         let world = World::new(1).await;
         world.ok("PUT /bkt/k", &[], b"kept").await;
         let id = layout::id_name(world.nodes[0].catalog.find("bkt").await.unwrap().unwrap().id);
-        world.memory.store().request(&[crate::store::Step::delete(layout::BUCKETS, &id)]).await.unwrap();
+        world
+            .memory
+            .store()
+            .request(&[crate::store::RequestStep::delete(layout::BUCKETS, &id)])
+            .await
+            .unwrap();
         world.memory.sleep(2 * sweep::PAUSE_MS).await;
         assert_eq!(world.ok("GET /bkt/k", &[], b"").await.body, "kept");
     });

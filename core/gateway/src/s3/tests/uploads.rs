@@ -5,7 +5,7 @@ use super::super::sweep::PAUSE_MS;
 use super::*;
 use crate::blobs::Blob;
 use crate::codec::encode;
-use crate::store::Step;
+use crate::store::RequestStep;
 
 #[test]
 fn a_completion_keeps_the_chosen_parts_and_releases_the_others() {
@@ -103,7 +103,7 @@ fn ten_thousand_parts_of_the_largest_size_fit_the_store() {
             let blob = Blob { id: number.into(), size: 5 << 30, key: vec![0; 32] };
             let part =
                 Part { number, modified_ms: 1 << 41, md5: md5.clone(), checksum: checksum.clone(), blob };
-            Step::put(KEY, &part_name(bucket, id, number), encode(&part))
+            RequestStep::put(KEY, &part_name(bucket, id, number), encode(&part))
         });
         node.store.request(&Vec::from_iter(steps)).await.unwrap();
         world.memory.sleep(3000).await;

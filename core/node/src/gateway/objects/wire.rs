@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::gateway::places::Eviction;
+use crate::gateway::permits::Eviction;
 
 /// The calls of other nodes that a node holds in memory.
 const CALLS_MAX: usize = 64;

@@ -9,7 +9,7 @@ use pinion_mesh::Mesh;
 use pinion_mesh::publish::Published;
 
 use super::*;
-use crate::budget::ledger::Budget;
+use crate::budget::memory_budget::Budget;
 use crate::linux::tests::backends;
 use crate::linux::{Host, HostOptions, Setup, Siblings};
 
@@ -281,7 +281,8 @@ fn a_file_system_without_fallocate_gets_files_of_the_same_size() {
         (libc::EOPNOTSUPP, 4096, Ok(8192)),
         (libc::ENOSPC, 16_384, Err(Cause::NoSpace)),
     ] {
-        let Step::Done(done) = ops.step(&disk, Work::Preallocate { file: FileId(0), bytes }, -errno) else {
+        let Continuation::Done(done) = ops.step(&disk, Work::Preallocate { file: FileId(0), bytes }, -errno)
+        else {
             panic!("preallocation has one step");
         };
         assert_eq!(done.map(|_| std::fs::metadata(directory.0.join("f")).unwrap().len()), expected);

@@ -16,7 +16,7 @@ const HANDSHAKE_CROWDED_MS: u64 = 1_000;
 
 /// What a connection has come to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum HandshakeState {
     /// It waits for its turn to begin.
     Waiting,
     /// It is awaited from the client.
@@ -46,13 +46,13 @@ impl Handshakes {
     }
 
     /// A client has come. Answers whether its handshake begins at once.
-    pub fn come(&mut self, conn: ConnId, now: Mono) -> Step {
+    pub fn come(&mut self, conn: ConnId, now: Mono) -> HandshakeState {
         if self.running == HANDSHAKES_MAX {
             self.waiting.push_back(conn);
-            return Step::Waiting;
+            return HandshakeState::Waiting;
         }
         self.begin(conn, now);
-        Step::Begun
+        HandshakeState::Begun
     }
 
     fn begin(&mut self, conn: ConnId, now: Mono) {
@@ -88,20 +88,24 @@ impl Handshakes {
     }
 
     /// The next client that has taken too long, by what `step` says of each; then when to ask again.
-    pub fn late(&mut self, now: Mono, step: impl Fn(ConnId) -> Step) -> Result<ConnId, Option<Mono>> {
+    pub fn late(
+        &mut self,
+        now: Mono,
+        step: impl Fn(ConnId) -> HandshakeState,
+    ) -> Result<ConnId, Option<Mono>> {
         let crowded = !self.waiting.is_empty();
         let limit = if crowded { self.limit_ms.min(HANDSHAKE_CROWDED_MS) } else { self.limit_ms };
         while let Some(&(since, conn, prolonged)) = self.begun.front() {
             let due = since.plus_millis(limit);
             match step(conn) {
-                Step::Over | Step::Waiting => drop(self.begun.pop_front()),
+                HandshakeState::Over | HandshakeState::Waiting => drop(self.begun.pop_front()),
                 _ if now < due => return Err(Some(due)),
                 // It is the server that is late. Once: who sends byte after byte would always be in time.
-                Step::Ready if !prolonged => {
+                HandshakeState::Ready if !prolonged => {
                     self.begun.pop_front();
                     self.begun.push_back((now, conn, true));
                 }
-                Step::Ready | Step::Begun => {
+                HandshakeState::Ready | HandshakeState::Begun => {
                     self.begun.pop_front();
                     return Ok(conn);
                 }
@@ -125,16 +129,16 @@ mod tests {
     fn a_bounded_number_runs_and_the_others_follow_in_order() {
         let (mut all, now) = (Handshakes::new(HANDSHAKE_MS), Mono(1));
         for slot in 0..HANDSHAKES_MAX as u32 {
-            assert_eq!(all.come(conn(slot), now), Step::Begun);
+            assert_eq!(all.come(conn(slot), now), HandshakeState::Begun);
         }
         for slot in 1_000..1_004 {
-            assert_eq!(all.come(conn(slot), now), Step::Waiting);
+            assert_eq!(all.come(conn(slot), now), HandshakeState::Waiting);
         }
         // The first of them has left meanwhile.
         assert_eq!(all.end(now, |waiting| waiting != conn(1_000)), Some(conn(1_001)));
         assert_eq!(all.end(now, |_| true), Some(conn(1_002)));
         assert_eq!(all.end(now, |waiting| waiting != conn(1_003)), None);
-        assert_eq!(all.come(conn(2_000), now), Step::Begun);
+        assert_eq!(all.come(conn(2_000), now), HandshakeState::Begun);
     }
 
     #[test]
@@ -143,7 +147,9 @@ mod tests {
         for slot in 0..3 {
             let _ = all.come(conn(slot), start);
         }
-        let step = |at: ConnId| [Step::Over, Step::Ready, Step::Begun][at.slot as usize];
+        let step = |at: ConnId| {
+            [HandshakeState::Over, HandshakeState::Ready, HandshakeState::Begun][at.slot as usize]
+        };
         let due = start.plus_millis(HANDSHAKE_MS);
         assert_eq!(all.late(start, step), Err(Some(due)));
         assert_eq!(all.late(due, step), Ok(conn(2)));

@@ -18,9 +18,9 @@ use pinion_protocol::endpoint::{Endpoint, HostName};
 use pinion_protocol::tls::{Exhausted, HUNG_UP, SESSION_BYTES, Session, describe, explain};
 
 use super::super::ring::Ring;
-use super::handshakes::{Handshakes, Step};
+use super::handshakes::{HandshakeState, Handshakes};
 use super::{Close, Conn, Net, SEND_BYTES_MAX, Sending, Slot, Way, arrived};
-use crate::budget::ledger::{Budget, Lease};
+use crate::budget::memory_budget::{Budget, Reservation};
 use crate::{Address, ConnId, Event, Inbox, Outbox, ReceiveEnd};
 
 /// Plain bytes that are sealed at once.
@@ -60,7 +60,7 @@ pub struct Secure {
 struct Share {
     handshakes: Handshakes,
     /// What may be used; `None`: as much as there is.
-    memory: Option<Lease>,
+    memory: Option<Reservation>,
     held_bytes: usize,
 }
 
@@ -69,7 +69,7 @@ pub struct Secured {
     pub session: Session,
     way: Way,
     circle: Circle,
-    step: Step,
+    step: HandshakeState,
     peer: Address,
     local: Address,
     /// The buffer that is being sealed, and how much of it is.
@@ -86,7 +86,7 @@ impl Secured {
     fn complain(&self, why: &dyn Display) {
         match self.way {
             Way::Dialed(_) => tracing::warn!("no TLS connection to node {}: {why}", self.peer),
-            Way::Guest => tracing::warn!("rejected {} on the peer port: {why}", self.peer),
+            Way::RemoteRequester => tracing::warn!("rejected {} on the peer port: {why}", self.peer),
             _ => tracing::info!("no TLS connection with {}: {why}", self.peer),
         }
     }
@@ -135,7 +135,7 @@ impl Secured {
 }
 
 impl Secure {
-    pub fn new(memory: Lease, handshake_ms: u64) -> Self {
+    pub fn new(memory: Reservation, handshake_ms: u64) -> Self {
         let share = |memory, limit_ms| Share { handshakes: Handshakes::new(limit_ms), memory, held_bytes: 0 };
         let shares = [
             share(Some(memory), handshake_ms),
@@ -163,14 +163,16 @@ impl Secure {
                 let endpoint = Endpoint::of(name, peer.ip()?, peer.port()?);
                 (Circle::Nodes, Session::dial_endpoint(rules.node_identity.as_ref()?, &endpoint))
             }
-            Way::Guest if !self.has_room_for(Circle::Strangers, SESSION_BYTES) => {
+            Way::RemoteRequester if !self.has_room_for(Circle::Strangers, SESSION_BYTES) => {
                 tracing::warn!(
                     "rejected {peer}: too many TLS handshakes are in progress on the peer port. Restrict \
                      access to it"
                 );
                 return None;
             }
-            Way::Guest => (Circle::Strangers, Session::new(rules.node_identity.as_ref()?.accepting())),
+            Way::RemoteRequester => {
+                (Circle::Strangers, Session::new(rules.node_identity.as_ref()?.accepting()))
+            }
             _ if !self.has_room_for(Circle::Clients, SESSION_BYTES) => {
                 tracing::warn!("client rejected: the memory for TLS is used up. Raise --memory");
                 return None;
@@ -181,7 +183,7 @@ impl Secure {
             session: session.ok()?,
             way,
             circle,
-            step: Step::Waiting,
+            step: HandshakeState::Waiting,
             peer,
             local,
             plain: None,
@@ -218,10 +220,10 @@ impl Secure {
     }
 }
 
-fn step_of(slots: &[Slot], conn: ConnId) -> Step {
+fn step_of(slots: &[Slot], conn: ConnId) -> HandshakeState {
     let slot = slots.get(conn.slot as usize).filter(|slot| slot.generation == conn.generation);
     let state = slot.and_then(|slot| slot.conn.as_ref());
-    state.and_then(|state| state.tls.as_ref()).map_or(Step::Over, |tls| tls.step)
+    state.and_then(|state| state.tls.as_ref()).map_or(HandshakeState::Over, |tls| tls.step)
 }
 
 impl Net {
@@ -241,11 +243,11 @@ impl Net {
     }
 
     /// From a client that is awaited is received, from one that must wait is not.
-    fn set_step(&mut self, conn: ConnId, step: Step, ring: &mut Ring) {
+    fn set_step(&mut self, conn: ConnId, step: HandshakeState, ring: &mut Ring) {
         let Some(state) = self.get(conn) else { return };
         let Some(tls) = &mut state.tls else { return };
         tls.step = step;
-        state.wanted = step == Step::Begun;
+        state.wanted = step == HandshakeState::Begun;
         if state.wanted {
             self.arm(conn, ring);
         } else {
@@ -257,12 +259,12 @@ impl Net {
     pub(super) fn records_arrived(&mut self, conn: ConnId, ring: &mut Ring, inbox: &mut Inbox) {
         let Some(&mut Secured { circle, step, .. }) = self.secured(conn) else { return };
         match step {
-            Step::Over => return self.open_records(conn, ring, inbox),
-            Step::Begun => {
+            HandshakeState::Over => return self.open_records(conn, ring, inbox),
+            HandshakeState::Begun => {
                 self.secure.of(circle).handshakes.note_ready(conn);
-                self.set_step(conn, Step::Ready, ring);
+                self.set_step(conn, HandshakeState::Ready, ring);
             }
-            Step::Ready | Step::Waiting => {}
+            HandshakeState::Ready | HandshakeState::Waiting => {}
         }
         // What came before the kernel heard that it is to wait is held until it is looked at.
         let Self { slots, secure, .. } = self;
@@ -278,7 +280,7 @@ impl Net {
     pub(super) fn has_turned_back(&self, conn: ConnId) -> bool {
         let state = self.slots[conn.slot as usize].conn.as_ref();
         state.is_some_and(|state| state.ended && !state.told && state.close == Close::No)
-            && step_of(&self.slots, conn) != Step::Ready
+            && step_of(&self.slots, conn) != HandshakeState::Ready
     }
 
     /// Whether a handshake waits for the core.
@@ -294,8 +296,8 @@ impl Net {
 
     fn shake_hands_of(&mut self, circle: Circle, ring: &mut Ring, inbox: &mut Inbox) -> Option<Mono> {
         while let Some(conn) = self.secure.of(circle).handshakes.next_ready() {
-            if step_of(&self.slots, conn) == Step::Ready {
-                self.set_step(conn, Step::Begun, ring);
+            if step_of(&self.slots, conn) == HandshakeState::Ready {
+                self.set_step(conn, HandshakeState::Begun, ring);
                 self.open_records(conn, ring, inbox);
                 break;
             }
@@ -315,15 +317,15 @@ impl Net {
     /// Gives the place of a handshake to the next client that waits.
     fn end_handshake(&mut self, conn: ConnId, ring: &mut Ring) {
         let Some(tls) = self.secured(conn) else { return };
-        let (circle, had_begun) = (tls.circle, tls.step != Step::Waiting);
-        if std::mem::replace(&mut tls.step, Step::Over) == Step::Over || !had_begun {
+        let (circle, had_begun) = (tls.circle, tls.step != HandshakeState::Waiting);
+        if std::mem::replace(&mut tls.step, HandshakeState::Over) == HandshakeState::Over || !had_begun {
             return;
         }
         let Self { slots, secure, now, .. } = self;
         if let Some(next) =
-            secure.of(circle).handshakes.end(*now, |conn| step_of(slots, conn) == Step::Waiting)
+            secure.of(circle).handshakes.end(*now, |conn| step_of(slots, conn) == HandshakeState::Waiting)
         {
-            self.set_step(next, Step::Begun, ring);
+            self.set_step(next, HandshakeState::Begun, ring);
         }
     }
 
@@ -348,7 +350,7 @@ impl Net {
         self.end_handshake(conn, ring);
         match self.secured(conn).map(|tls| tls.way) {
             Some(Way::Dialed(ticket)) => inbox.push(Event::Reached { ticket, conn: None }),
-            Some(Way::Guest) => {}
+            Some(Way::RemoteRequester) => {}
             _ => inbox.push(Event::HandshakeFailed),
         }
         self.close(conn, self.now, ring);

@@ -40,10 +40,10 @@ fn a_turn_gives_the_kernel_so_many_bytes_of_long_replies_at_most() {
 #[test]
 fn the_kernel_takes_little_for_a_client_that_reads_nothing() {
     let (sockets, address) = bind(LOOPBACK, 1).expect("a free port");
-    let doors: Vec<_> = sockets.into_iter().map(Door::plain).collect();
-    listen(&doors, 16, 0).expect("bound sockets can be listened on");
+    let listen_sockets: Vec<_> = sockets.into_iter().map(ListenSocket::plain).collect();
+    listen(&listen_sockets, 16, 0).expect("bound sockets can be listened on");
     let _client = TcpStream::connect(address).expect("somebody listens");
-    let accepted = rustix::net::accept(&doors[0].socket).expect("it waits there");
+    let accepted = rustix::net::accept(&listen_sockets[0].socket).expect("it waits there");
     let (bytes, mut taken) = (vec![0; 256 << 10], 0);
     while let Ok(more) = send(&accepted, &bytes, SendFlags::DONTWAIT) {
         taken += more;

@@ -13,7 +13,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use testing::{Authority, Issued};
 
 use super::*;
-use crate::budget::ledger::Budget;
+use crate::budget::memory_budget::Budget;
 
 type Client = StreamOwned<ClientConnection, Torn>;
 
@@ -68,10 +68,10 @@ fn serve(
     test: impl FnOnce(SocketAddr, &Siblings, &Published<Live>),
 ) {
     let (mut sockets, address) = bind(LOOPBACK, 1).expect("loopback can be bound");
-    let door = Door { socket: sockets.remove(0), placing: Placing::Spread, way: Way::Tls };
+    let listen_socket = ListenSocket { socket: sockets.remove(0), placing: Placing::Spread, way: Way::Tls };
     let live = Published::new(Live { tls: rules(authority, auth), ..Live::default() });
     let mut plan = Plan { live: live.clone(), ..Plan::new(vec![pin::available()[0]], Vec::new()) };
-    plan.doors = vec![vec![door]];
+    plan.listen_sockets = vec![vec![listen_socket]];
     adjust(&mut plan);
     let cores = Cores::start(plan, |_| Ok::<_, std::convert::Infallible>(crate::Echo::new()));
     let cores = cores.expect("the host starts on this kernel");
@@ -147,7 +147,7 @@ fn both_sides_say_farewell() {
 
 /// O6: who does not show what is asked for does not come in; whoever is served notices nothing.
 #[test]
-fn only_certificates_that_are_asked_for_open_the_door() {
+fn only_certificates_that_are_asked_for_open_the_listen_socket() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let (known, stranger) = (ours.issue("client"), theirs.issue("client"));
     let expired = ours.issue_until("client", 2020);

@@ -1,6 +1,6 @@
 //! What a connection remembers to keep its pipelined commands in order.
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::Label;
 use pinion_io::{Mono, planted};
 
@@ -68,7 +68,7 @@ enum Failure {
     #[default]
     None,
     /// It waits for earlier replies.
-    Unsent(Place),
+    Unsent(SequenceNumber),
     /// The client may know of it since `at`. So much of the input that was held then is still unparsed.
     Sent { at: Mono, earlier_bytes: usize },
 }
@@ -121,14 +121,14 @@ pub fn is_outage(error: &[u8]) -> bool {
 
 impl Connection {
     /// Whether a write that follows `place` in the pipeline has begun.
-    pub(crate) fn has_write_after(&self, place: Place) -> bool {
+    pub(crate) fn has_write_after(&self, place: SequenceNumber) -> bool {
         self.order.run != Run::Gateway && self.ring.labels_after(place).any(may_write)
     }
 
     /// Notes a command that has ended in an [outage](is_outage). A read counts too, because a later write may
     /// delete what it should have returned.
     #[cold]
-    pub(crate) fn note_outage(&mut self, label: Label, place: Place) {
+    pub(crate) fn note_outage(&mut self, label: Label, place: SequenceNumber) {
         let Order { run, failed, last_failure, later_bytes, .. } = &mut self.order;
         *later_bytes += usize::from(*failed != Failed::None);
         // Behind a fence, jobs of other runs may have followed.

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_state::{Key, Read};
 
 use super::ReplyRing;
@@ -18,9 +18,9 @@ const KEYS_MAX: usize = 1_024;
 #[derive(Default)]
 pub struct PendingReads {
     /// The place of each read, with a hash of each of its keys. Oldest first.
-    keys: VecDeque<(Place, u32)>,
+    keys: VecDeque<(SequenceNumber, u32)>,
     /// The newest read that may touch any key.
-    any_key: Option<Place>,
+    any_key: Option<SequenceNumber>,
     /// The [disturbances](pinion_cluster::exchange::retry::Retries::disturbances) when the oldest read began.
     disturbances: u64,
 }
@@ -29,7 +29,7 @@ impl PendingReads {
     /// Notes a read of the newest command in `ring`.
     #[inline(never)]
     pub fn note(&mut self, read: &Read<'_>, ring: &ReplyRing) {
-        let (place, before) = (Place(ring.next_place().0.wrapping_sub(1)), self.keys.len());
+        let (place, before) = (SequenceNumber(ring.next_place().0.wrapping_sub(1)), self.keys.len());
         let (limit, mut count) = (REQUEST_KEYS_MAX.min(KEYS_MAX - before), 0);
         read.for_each_key(|key| {
             count += 1;
@@ -47,7 +47,7 @@ impl PendingReads {
 
     /// Forgets the reads whose replies have left `ring`.
     pub fn follow(&mut self, ring: &ReplyRing, disturbances: u64) {
-        let oldest = Place(ring.next_place().0.wrapping_sub(ring.len() as u32));
+        let oldest = SequenceNumber(ring.next_place().0.wrapping_sub(ring.len() as u32));
         while self.keys.pop_front_if(|(place, _)| place.is_before(oldest)).is_some() {}
         self.any_key.take_if(|place| place.is_before(oldest));
         if self.is_empty() {

@@ -1,6 +1,6 @@
 //! What a connection remembers while its reads may go to replicas.
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::ReadMode;
 use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
@@ -18,7 +18,7 @@ pub struct ReplicaReads {
     /// A read of a session must see what the leaders had at this time.
     floor: Mono,
     /// The newest unanswered command of each [`Way`].
-    newest: [Option<Place>; 3],
+    newest: [Option<SequenceNumber>; 3],
 }
 
 /// Where a command is answered.
@@ -49,7 +49,7 @@ impl ReplicaReads {
     }
 
     /// Notes where the command at `place` goes.
-    pub fn note(&mut self, place: Place, way: Way) {
+    pub fn note(&mut self, place: SequenceNumber, way: Way) {
         let newest = &mut self.newest[way as usize];
         *newest = Some(newest.filter(|newest| place.is_before(*newest)).unwrap_or(place));
     }

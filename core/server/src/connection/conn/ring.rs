@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::{CommandId, Label};
 use pinion_io::planted;
 use pinion_metrics::slow::sketch;
@@ -188,18 +188,18 @@ impl ReplyRing {
     }
 
     /// The oldest place whose reply has not left.
-    pub(crate) const fn first_place(&self) -> Place {
-        Place(self.head)
+    pub(crate) const fn first_place(&self) -> SequenceNumber {
+        SequenceNumber(self.head)
     }
 
     /// The place that the next command will take.
     #[inline]
-    pub(crate) fn next_place(&self) -> Place {
-        Place(self.head.wrapping_add(self.entries.len() as u32))
+    pub(crate) fn next_place(&self) -> SequenceNumber {
+        SequenceNumber(self.head.wrapping_add(self.entries.len() as u32))
     }
 
     /// A place for the next command.
-    pub fn take_place(&mut self, start_ticks: u64) -> Place {
+    pub fn take_place(&mut self, start_ticks: u64) -> SequenceNumber {
         let place = self.next_place();
         self.entries.push_back(Entry {
             start_ticks,
@@ -221,7 +221,7 @@ impl ReplyRing {
     /// When the place is not owed a reply: it was answered twice, or never taken.
     pub fn fill(
         &mut self,
-        place: Place,
+        place: SequenceNumber,
         flight: u32,
         out: &mut Vec<u8>,
         encode: impl FnOnce(&mut Vec<u8>),
@@ -256,7 +256,7 @@ impl ReplyRing {
     }
 
     /// Makes a place that `flight` has filled wait again. Returns the length of the dropped reply.
-    pub(crate) fn revoke(&mut self, place: Place, flight: u32) -> Option<usize> {
+    pub(crate) fn revoke(&mut self, place: SequenceNumber, flight: u32) -> Option<usize> {
         let entry = self.entries.get_mut(place.0.wrapping_sub(self.head) as usize);
         let entry = entry.filter(|entry| entry.len != WAITING && entry.flight == flight)?;
         let len = std::mem::replace(&mut entry.len, WAITING);
@@ -266,17 +266,17 @@ impl ReplyRing {
     }
 
     /// The command of a place, unless its reply has left.
-    pub(crate) fn label_of(&self, place: Place) -> Option<Label> {
+    pub(crate) fn label_of(&self, place: SequenceNumber) -> Option<Label> {
         self.entries.get(place.0.wrapping_sub(self.head) as usize).map(|entry| entry.label)
     }
 
     /// The labels of the commands after a place.
-    pub(crate) fn labels_after(&self, place: Place) -> impl Iterator<Item = Label> + '_ {
+    pub(crate) fn labels_after(&self, place: SequenceNumber) -> impl Iterator<Item = Label> + '_ {
         self.entries.iter().skip(place.0.wrapping_sub(self.head) as usize).skip(1).map(|entry| entry.label)
     }
 
     /// Whether the client does not want the reply of a place.
-    pub(crate) fn is_muted(&self, place: Place) -> bool {
+    pub(crate) fn is_muted(&self, place: SequenceNumber) -> bool {
         self.entries.get(place.0.wrapping_sub(self.head) as usize).is_some_and(|entry| entry.muted)
     }
 
@@ -344,9 +344,9 @@ impl ReplyRing {
     }
 
     /// The places whose replies have not come, oldest first.
-    pub(crate) fn awaited_places(&self) -> impl Iterator<Item = Place> + '_ {
+    pub(crate) fn awaited_places(&self) -> impl Iterator<Item = SequenceNumber> + '_ {
         let awaited = (0..).zip(&self.entries).filter(|(_, entry)| entry.len == WAITING);
-        awaited.map(|(index, _)| Place(self.head.wrapping_add(index)))
+        awaited.map(|(index, _)| SequenceNumber(self.head.wrapping_add(index)))
     }
 
     /// The bytes that are expected of each reply that has not come.
@@ -386,7 +386,7 @@ mod tests {
             ring.take_place(0);
         }
         for place in [1, 3, 0, 2] {
-            ring.fill(Place(place), 0, &mut out, |to| to.push(place as u8), |_, _| ());
+            ring.fill(SequenceNumber(place), 0, &mut out, |to| to.push(place as u8), |_, _| ());
         }
         assert_eq!((out, ring.len()), (vec![0, 1, 2], 0));
     }
@@ -469,7 +469,7 @@ mod tests {
             // Every third reply comes late, so that sketches of several wait.
             let mut filled = if round % 3 == 0 { vec![] } else { vec![place] };
             if round % 3 == 2 {
-                filled.push(Place(round - 2));
+                filled.push(SequenceNumber(round - 2));
             }
             for place in filled {
                 let mut passed = Vec::new();
@@ -490,7 +490,7 @@ mod tests {
     #[test]
     fn an_idle_ring_is_small() {
         let mut ring = ReplyRing::default();
-        let places: Vec<Place> = (0..4_096).map(|number| ring.take_place(number)).collect();
+        let places: Vec<SequenceNumber> = (0..4_096).map(|number| ring.take_place(number)).collect();
         for place in places.into_iter().rev() {
             ring.fill(place, 0, &mut Vec::new(), |to| to.extend_from_slice(&[b'+'; 100]), |_, _| {});
         }

@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::{Action, COUNT, CommandId, TABLE, TransactionAsk};
 use pinion_io::planted;
 use pinion_state::Command;
@@ -37,7 +37,7 @@ pub fn is_take(command: CommandId, action: &Action<'_>) -> bool {
 #[derive(Default)]
 pub struct Takes {
     /// The place of the last take.
-    last: Option<Place>,
+    last: Option<SequenceNumber>,
     size: usize,
     /// The takes that may still begin.
     left: usize,

@@ -3,7 +3,7 @@
 use pinion_cluster::exchange::flight::Flights;
 use pinion_cluster::exchange::{Collector, Responder};
 use pinion_metrics::counters::Counters;
-use pinion_metrics::stages::{Stage, Trail};
+use pinion_metrics::stages::{Stage, StageTiming};
 use pinion_runtime::{ConnId, Outbox};
 use pinion_state::{CoreId, Reply, ReplyError, ReplyTo};
 
@@ -75,12 +75,12 @@ impl ReplyRouter {
 
     /// Takes the replies to other nodes, and converts their timestamps with `convert`. Replies until
     /// the next call may hold `room` bytes of values.
-    pub fn take_guest_replies(
+    pub fn take_remote_requester_replies(
         &mut self,
         room: usize,
-        convert: impl Fn(&Trail) -> Trail,
+        convert: impl Fn(&StageTiming) -> StageTiming,
     ) -> Vec<(CoreId, Vec<u8>)> {
-        self.responder.take_guest_replies(room, convert)
+        self.responder.take_remote_requester_replies(room, convert)
     }
 
     /// Fails every outstanding request of a flight.

@@ -12,7 +12,7 @@ use pinion_runtime::ConnId;
 use pinion_state::operation::OperationBuf;
 use pinion_state::{Displaced, Keyspace, Reply, ReplyError};
 
-use super::{Place, ReplyRouter, Step, Waiter};
+use super::{ReplyRouter, SequenceNumber, Step, Waiter};
 use crate::connection::conn::Way;
 
 /// A read of many pages begins again after this pause, in milliseconds.
@@ -27,7 +27,7 @@ pub(crate) enum Rerun {
 }
 
 struct Entry {
-    place: Place,
+    place: SequenceNumber,
     flight: u32,
     rerun: Rerun,
     not_before: Option<Mono>,

@@ -4,7 +4,7 @@
 //! request is answered.
 
 use pinion_cluster::routing::peers::links::BusPeer;
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::CommandId;
 use pinion_config::EventClasses;
 use pinion_protocol::bus::{Item, Items, Packet, Space};
@@ -155,7 +155,7 @@ impl ReplyRouter {
     }
 
     /// Fills a place with the reply to a query of the bus. A long one is refused if memory is full.
-    pub(crate) fn answer_query(&mut self, conn: ConnId, place: Place, flight: u32, encoded: &[u8]) {
+    pub(crate) fn answer_query(&mut self, conn: ConnId, place: SequenceNumber, flight: u32, encoded: &[u8]) {
         const PUBSUB: CommandId = CommandId::named("pubsub").expect("it is in the table");
         let bytes = if encoded.len() > super::SHORT_REPLY_BYTES { encoded.len() } else { 0 };
         self.flights.hold(flight);

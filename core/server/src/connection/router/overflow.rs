@@ -1,7 +1,7 @@
 //! Keeps the replies of writes that exceed the reply budget. Such a reply may hold the only copy of a value,
 //! so it is never dropped.
 //!
-//! They count against the node's [`Transit`](pinion_runtime::budget::ledger::Transit) budget instead. While more than
+//! They count against the node's [`Transit`](pinion_runtime::budget::memory_budget::Transit) budget instead. While more than
 //! half of that is used, the node is *congested*. Each core then executes writes only until they have made
 //! [`STEP_BYTES`] of replies, and pauses for the rest of [`STEP_MS`]. Meanwhile, clients that do not read are disconnected.
 //!
@@ -11,10 +11,10 @@
 //! so they seldom congest the node. If the overflow does not shrink for [`PAUSE_MS_MAX`], they go on and their replies no
 //! longer overflow. The exception is a read that a write of its pipeline follows. That write may have deleted the value.
 
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_io::{Mono, planted};
 use pinion_runtime::ConnId;
-use pinion_runtime::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
 use pinion_state::{Replies, Reply, ReplyTo};
 
 use super::ReplyRouter;
@@ -97,7 +97,7 @@ impl ReplyRouter {
 
     /// Takes the reply of a read beyond the reservation. Returns false if it must be refused.
     #[cold]
-    pub(super) fn overflow_read(&mut self, conn: ConnId, place: Place, bytes: usize) -> bool {
+    pub(super) fn overflow_read(&mut self, conn: ConnId, place: SequenceNumber, bytes: usize) -> bool {
         let is_kept = self.overflow.is_for_job
             && (self.overflow.counted_bytes == 0 || self.must_reads_wait())
             || self.conns.get(conn).is_some_and(|connection| connection.has_write_after(place));

@@ -1,7 +1,7 @@
 //! Routes the replies that concern blocking requests.
 
 use pinion_cluster::exchange::parking::Returned;
-use pinion_cluster::waiter::Place;
+use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::{CommandId, encode};
 use pinion_runtime::ConnId;
 use pinion_state::{Replies, Reply, ReplyError, ReplyTo, Role};
@@ -30,7 +30,7 @@ impl ReplyRouter {
     #[cold]
     pub(super) fn finish_parked(
         &mut self,
-        (conn, place, command): (ConnId, Place, CommandId),
+        (conn, place, command): (ConnId, SequenceNumber, CommandId),
         role: Option<Role>,
         flight: u32,
         reply: Reply<'_>,

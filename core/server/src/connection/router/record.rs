@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use pinion_metrics::slow::{self, Slow};
 use pinion_metrics::spikes::Spikes;
-use pinion_metrics::stages::{STAGE_COUNT, Stages, Trail};
+use pinion_metrics::stages::{STAGE_COUNT, StageTiming, Stages};
 use pinion_metrics::{Observer, nanos};
 use pinion_runtime::ConnId;
 
@@ -25,7 +25,7 @@ pub(super) struct Run {
 /// A run that has left, on its way into the histograms.
 pub(super) struct Measured {
     run: Run,
-    trail: Trail,
+    timing: StageTiming,
     end_ticks: u64,
 }
 
@@ -34,14 +34,14 @@ const SUM_SLOTS: usize = u64::BITS as usize;
 
 impl Measured {
     fn slot(&self) -> usize {
-        let sum = self.trail.marks().iter().fold(0_u64, |sum, mark| sum.wrapping_add(*mark));
+        let sum = self.timing.marks().iter().fold(0_u64, |sum, mark| sum.wrapping_add(*mark));
         (sum.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SUM_SLOTS.ilog2())) as usize
     }
 
     /// Whether both add the same values to the same histograms.
     fn is_like(&self, other: &Self) -> bool {
         let key = |it: &Self| (Passed { flight: 0, ..it.run.passed }, it.end_ticks);
-        key(self) == key(other) && self.trail == other.trail
+        key(self) == key(other) && self.timing == other.timing
     }
 }
 
@@ -130,16 +130,16 @@ impl ReplyRouter {
         for Run { passed: run, first, count } in runs.drain(..) {
             // What came while nothing was recorded has no beginning.
             if let Some(record) = record.as_mut().filter(|_| run.start_ticks > 0) {
-                let trail = self.flights.get(run.flight).trail;
+                let timing = self.flights.get(run.flight).timing;
                 self.measured.push(Measured {
                     run: Run { passed: run, first, count },
-                    trail,
+                    timing,
                     end_ticks: end,
                 });
                 let whole = nanos(end.saturating_sub(run.start_ticks), record.ticks_per_micro);
                 record.spikes.note_command(run.label, whole, record.wall_ms);
             } else {
-                self.tally.count(run.label, run.failed, count as u64);
+                self.command_stats.count(run.label, run.failed, count as u64);
             }
             self.flights.release_many(run.flight, count as u32);
         }
@@ -188,9 +188,9 @@ impl ReplyRouter {
     /// behind. On a core with little to do their counters are in no cache, 3 us that a reply need not wait for: the end of its send
     /// brings the next turn.
     pub fn fill_histograms(&mut self, stages: &mut Stages) {
-        add_up(&self.measured, |(Measured { run: Run { passed, .. }, trail, end_ticks }, count)| {
-            let durations = stages.record(trail, passed.start_ticks, *end_ticks, count);
-            self.tally.record(passed.label, passed.failed, &durations, count);
+        add_up(&self.measured, |(Measured { run: Run { passed, .. }, timing, end_ticks }, count)| {
+            let durations = stages.record(timing, passed.start_ticks, *end_ticks, count);
+            self.command_stats.record(passed.label, passed.failed, &durations, count);
         });
         self.measured.clear();
     }
@@ -198,7 +198,7 @@ impl ReplyRouter {
     /// Keeps the requests of the last turn that took long. It skips whole runs by an upper bound.
     fn keep_slow(&self, slow: &mut Slow, send_ticks: u64, ticks_per_micro: u64) {
         let mut keeping = None;
-        for Measured { run, trail, end_ticks } in &self.measured[self.last_turn.first_run..] {
+        for Measured { run, timing, end_ticks } in &self.measured[self.last_turn.first_run..] {
             let Passed { start_ticks, label, .. } = run.passed;
             let ticks_max =
                 self.last_turn.receive_ticks_max + end_ticks.saturating_sub(start_ticks) + send_ticks;
@@ -209,7 +209,7 @@ impl ReplyRouter {
                 });
                 self.keep(
                     run,
-                    &trail.durations(start_ticks, *end_ticks),
+                    &timing.durations(start_ticks, *end_ticks),
                     send_ticks,
                     ticks_per_micro,
                     slow,
@@ -307,16 +307,16 @@ mod tests {
     fn every_reply_is_counted_once_with_its_own_timestamps() {
         let mut rng = fastrand::Rng::with_seed(1);
         let key = |it: &Measured| {
-            (*it.trail.marks(), it.run.passed.start_ticks, it.run.passed.failed, it.end_ticks)
+            (*it.timing.marks(), it.run.passed.start_ticks, it.run.passed.failed, it.end_ticks)
         };
-        for trails in [1, 5, 500] {
+        for timings in [1, 5, 500] {
             let all = Vec::from_iter((0..1_000).map(|flight| {
                 let passed =
                     Passed { start_ticks: rng.u64(..2), flight, label: Label::NONE, failed: rng.bool() };
-                let trail = Trail::from_marks([rng.u64(..trails); _]);
+                let timing = StageTiming::from_marks([rng.u64(..timings); _]);
                 Measured {
                     run: Run { passed, first: 0, count: rng.usize(1..4) },
-                    trail,
+                    timing,
                     end_ticks: rng.u64(..2),
                 }
             }));

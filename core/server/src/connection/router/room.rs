@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 use pinion_command::{COUNT, CommandId, TABLE};
 use pinion_io::planted;
 use pinion_runtime::ConnId;
-use pinion_runtime::budget::ledger::{Budgets, Urgency};
+use pinion_runtime::budget::memory_budget::{Budgets, Urgency};
 
 use super::{NextPage, ReplyRouter, Waiter};
 use crate::connection::Connections;

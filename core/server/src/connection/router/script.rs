@@ -6,7 +6,7 @@ use pinion_runtime::ConnId;
 use pinion_state::Reply;
 use pinion_state::part::{Part, parts};
 
-use super::{Place, ReplyRouter, Waiter};
+use super::{ReplyRouter, SequenceNumber, Waiter};
 use crate::connection::gathering::{Gathering, Shape};
 
 impl ReplyRouter {
@@ -14,7 +14,7 @@ impl ReplyRouter {
     #[inline(never)]
     pub(super) fn finish_script(
         &mut self,
-        (conn, place, command): (ConnId, Place, CommandId),
+        (conn, place, command): (ConnId, SequenceNumber, CommandId),
         flight: u32,
         value: &[u8],
     ) {

@@ -15,14 +15,14 @@ use pinion_command::{CommandId, encode};
 use pinion_io::{Mono, planted};
 use pinion_protocol::resp::Encoder;
 use pinion_runtime::ConnId;
-use pinion_runtime::budget::ledger::Urgency;
+use pinion_runtime::budget::memory_budget::Urgency;
 use pinion_state::limits::{READ_BYTES_MAX, REPLY_CHUNK_BYTES};
 use pinion_state::operation::transaction::{NextChunk, Nothing};
 use pinion_state::part::{missing_after, split_bulk_header};
 use pinion_state::{Displaced, Reply, ReplyError};
 
 use super::overflow::SLOW_READER_BYTES_PER_MS;
-use super::{Place, ReplyRouter, Waiter};
+use super::{ReplyRouter, SequenceNumber, Waiter};
 use crate::connection::conn::UNSENT_BYTES_MAX;
 
 /// `Waiter` cannot gain a variant. A probe with this leg awaits a chunk, and its `wait` is the number of the reply.
@@ -54,7 +54,7 @@ enum Missing {
 
 struct Streamed {
     conn: ConnId,
-    place: Place,
+    place: SequenceNumber,
     command: CommandId,
     /// The flight of the read, which is still held, and the index there.
     read: (u32, u32),

@@ -40,7 +40,7 @@ impl Context<'_> {
     /// Takes the fields of a [`Packet::Lease`].
     pub(in crate::pubsub) fn grant_lease(
         &mut self,
-        guest: CoreId,
+        remote_requester: CoreId,
         sent: u64,
         known: u64,
         outbox: &mut Outbox,
@@ -52,11 +52,14 @@ impl Context<'_> {
         self.send_filter_changes();
         let grantor = &mut self.bus.interests.grantor;
         let (version, end) = (grantor.version(), self.clock.now.mono.plus_millis(GRANTED_MS));
-        let is_whole = known == 0 || !grantor.grants.contains_key(&guest);
-        let grant = grantor.grants.entry(guest).or_insert(Grant { end, confirmed: version });
+        let is_whole = known == 0 || !grantor.grants.contains_key(&remote_requester);
+        let grant = grantor.grants.entry(remote_requester).or_insert(Grant { end, confirmed: version });
         *grant = Grant { end, confirmed: grant.confirmed.max(known) };
         let difference = if is_whole { grantor.filter.difference(&Filter::default()) } else { Vec::new() };
-        self.send_to_guest(guest, Packet::Filter { sent, version, is_whole, difference: &difference });
+        self.send_to_remote_requester(
+            remote_requester,
+            Packet::Filter { sent, version, is_whole, difference: &difference },
+        );
         self.confirm_announcements(outbox);
     }
 
@@ -71,8 +74,8 @@ impl Context<'_> {
         (grantor.filter, grantor.changes) = (newest.clone(), grantor.changes + 1);
         let packet =
             Packet::Filter { sent: 0, version: grantor.version(), is_whole: false, difference: &difference };
-        for guest in Vec::from_iter(grantor.grants.keys().copied()) {
-            self.send_to_guest(guest, packet);
+        for remote_requester in Vec::from_iter(grantor.grants.keys().copied()) {
+            self.send_to_remote_requester(remote_requester, packet);
         }
     }
 

@@ -4,8 +4,8 @@ use pinion_node::members_at;
 use pinion_protocol::endpoint::Endpoint;
 use pinion_protocol::tls::{NodeFiles, NodeIdentity};
 
-use super::super::doors::free_port;
-use super::super::doors::testing::{Authority, Issued};
+use super::super::listen_sockets::free_port;
+use super::super::listen_sockets::testing::{Authority, Issued};
 use super::*;
 
 /// The flags for TLS between nodes, with a certificate that is valid for `name` only.

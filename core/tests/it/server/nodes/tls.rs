@@ -4,13 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
 use pinion_node::{members, remove_member};
-use pinion_protocol::card::Card;
+use pinion_protocol::handshake::Handshake;
 use pinion_protocol::packet::{Kind, put};
 use pinion_protocol::tls::{NodeFiles, NodeIdentity};
 use rustls::{ClientConnection, StreamOwned};
 
-use super::super::doors::free_port;
-use super::super::doors::testing::{Authority, Issued};
+use super::super::listen_sockets::free_port;
+use super::super::listen_sockets::testing::{Authority, Issued};
 use super::*;
 
 /// More than shake hands at a time, and than the memory for TLS of these servers holds.
@@ -60,7 +60,7 @@ fn answers(node: SocketAddr, authority: &Authority, own: Option<&Issued>) -> boo
     let tls = ClientConnection::new(authority.client(&rustls::version::TLS13, own), node.ip().into());
     let mut stream = StreamOwned::new(tls.expect("a client"), TcpStream::connect(node).expect("it listens"));
     let mut hello = Vec::new();
-    put(&mut hello, Kind::Hello, |out| out.extend(Card::of_nobody(Vec::new(), None).to_bytes()));
+    put(&mut hello, Kind::Hello, |out| out.extend(Handshake::of_nobody(Vec::new(), None).to_bytes()));
     stream.write_all(&hello).and_then(|()| stream.read_exact(&mut [0])).is_ok()
 }
 
@@ -101,16 +101,16 @@ fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
         let second = scope.spawn(|| nodes.start_secure(1, &cpus, &[]));
         (nodes.start_secure(0, &cpus, &for_clients), second.join().expect("it starts"))
     });
-    let (mut client, door, tool) = (first.connect(), nodes.address(0), nodes.identity(2));
+    let (mut client, listen_socket, tool) = (first.connect(), nodes.address(0), nodes.identity(2));
     wrong_files_are_not_taken(&nodes, &mut client);
-    assert!(answers(door, &old, Some(&old.issue("tool"))));
+    assert!(answers(listen_socket, &old, Some(&old.issue("tool"))));
     for own in
         [None, Some(of_clients.issue("client")), Some(new.issue("tool")), Some(old.issue_until("tool", 2000))]
     {
-        assert!(!answers(door, &old, own.as_ref()));
+        assert!(!answers(listen_socket, &old, own.as_ref()));
     }
-    is_refused(door, None, "it speaks TLS and this end does not");
-    is_refused(door, Some(&tool), "not signed by a CA");
+    is_refused(listen_socket, None, "it speaks TLS and this end does not");
+    is_refused(listen_socket, Some(&tool), "not signed by a CA");
     let long = "v".repeat(600_000);
     assert_eq!(settled(&mut client, &["SET", "key", &long]), "OK");
 
@@ -118,11 +118,11 @@ fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     assert_eq!(client.ask(&["CONFIG", "SET", "nodes-tls-cert-file", &cert]), "OK");
     super::super::reload::hang_up(&second);
     second.await_line("the configuration was reloaded");
-    assert!(!answers(door, &new, Some(&old.issue("tool"))));
+    assert!(!answers(listen_socket, &new, Some(&old.issue("tool"))));
     let connect = |_| TcpStream::connect(format!("127.0.0.1:{tls_port}")).expect("it listens");
     let mut silent: Vec<TcpStream> = (0..SILENT_CLIENTS).map(connect).collect();
     assert_eq!(silent[SILENT_CLIENTS - 1].read(&mut [0]).unwrap_or(0), 0);
-    assert!(answers(door, &new, Some(&new.issue("tool"))), "clients keep nodes out");
+    assert!(answers(listen_socket, &new, Some(&new.issue("tool"))), "clients keep nodes out");
 
     let third = nodes.start_secure(2, &cpus, &[]);
     assert!(settled(&mut third.connect(), &["GET", "key"]) == long);

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use pinion_io::disk::{Disk, DiskError};
-use pinion_lsm::{Boundary, KeyRange, TreeId, remove_all};
+use pinion_lsm::{FlushPoint, KeyRange, TreeId, remove_all};
 use pinion_state::catalog::{Catalog, Checkpoint, GroupRecord};
 use pinion_state::layout::{self, Home};
 use pinion_state::membership::Voters;
@@ -69,7 +69,7 @@ impl Rewrite<'_> {
         let tail = &replica.tail[..replica.tail.partition_point(|entry| entry.index < end)];
         let (state, (index, term), _) = self.directory.run(Some(tasks), tables.apply(tail))?;
         if index > tables.tree.flushed_index() {
-            tables.tree.seal(Boundary { index, term, state: state.encode() });
+            tables.tree.seal(FlushPoint { index, term, state: state.encode() });
         }
         self.directory.run(Some(tasks), tables.flushed())?;
         Ok(state)
@@ -108,7 +108,7 @@ impl Rewrite<'_> {
             let before = inventory.states.get(&group);
             if before.is_none() {
                 let core = u16::try_from(id % u32::from(layout.cores)).expect("below the number of cores");
-                let home = Home { group: id, core, is_live: true, founding: Some(alone.clone()) };
+                let home = Home { group: id, core, is_live: true, bootstrap: Some(alone.clone()) };
                 layout = layout.with_home(group, Some(home), 0);
                 self.directory.run(None, layout::store_for_recovery(&disk, &layout))?;
             }
@@ -137,9 +137,9 @@ impl Rewrite<'_> {
         }
         // A node that joins later must not look for the former members.
         let homes = layout.homes.iter_mut().flat_map(|homes| &mut homes.groups);
-        homes.filter_map(|home| home.founding.as_mut()).for_each(|voters| voters.clone_from(&alone));
+        homes.filter_map(|home| home.bootstrap.as_mut()).for_each(|voters| voters.clone_from(&alone));
         for (id, record) in &mut catalog.groups {
-            record.founding = layout.spec(GroupId(*id)).is_none().then(|| alone.clone());
+            record.bootstrap = layout.spec(GroupId(*id)).is_none().then(|| alone.clone());
         }
         // The survivor must not stay marked for decommissioning.
         catalog.nodes.clear();
@@ -175,26 +175,30 @@ impl Rewrite<'_> {
         let (tree, before) = self.directory.run(None, async {
             engine.open_tree(TreeId(group.0)).await.map_err(|error| RecoveryError::Tables(group, error))
         })?;
-        let (boundary, tables) =
-            (self.boundary_after(&log, &before, state), Tables { disk: &disk, engine, spawner, group, tree });
+        let (flush_point, tables) = (
+            self.flush_point_after(&log, &before, state),
+            Tables { disk: &disk, engine, spawner, group, tree },
+        );
         self.directory.run(Some(tasks), async {
             match rows {
                 Rows::From(checkpoint) => {
                     let (dir, source) = (checkpoint.dir(), TreeId(checkpoint.source));
                     let linked = tables.tree.ingest_local(&dir, source, |_| tenure.spans(&slots)).await;
-                    linked.map_err(|error| RecoveryError::Checkpoint(group, error))?.enter(boundary.clone());
+                    linked
+                        .map_err(|error| RecoveryError::Checkpoint(group, error))?
+                        .enter(flush_point.clone());
                 }
                 Rows::Without(gone) => {
                     let spans: Vec<_> = gone.iter().flat_map(|slots| tenure.spans(slots)).collect();
                     let ranges: Vec<_> =
                         spans.iter().map(|(from, to)| KeyRange { from, to: Some(to) }).collect();
-                    tables.tree.excise_all(&ranges, boundary.clone());
+                    tables.tree.excise_all(&ranges, flush_point.clone());
                 }
             }
             tables.flushed().await
         })?;
         self.directory.run(None, async {
-            restart_log(&mut wal, group, log.home_epoch, &boundary);
+            restart_log(&mut wal, group, log.home_epoch, &flush_point);
             let settled = wal.settle_and_mark().await;
             settled.map_err(|error| RecoveryError::Log(LogId(core.0.into()), error.into()))?;
             Ok::<_, RecoveryError>(wal.close().await?)

@@ -270,7 +270,7 @@ fn a_large_command_yields_and_appears_at_once() {
     replica.apply.submit(replica.operation_entry(100, 0, &hset(b"h", 0..30_000))).expect("it is the next");
     let mut partial_runs = 0;
     while replica.apply.published() < Timestamp(100) {
-        partial_runs += usize::from(replica.apply.line.is_writing());
+        partial_runs += usize::from(replica.apply.reorder_buffer.is_writing());
         assert_eq!(replica.query(&HLen { key: Key::new(b"h") }), int(0));
         replica.run_once().expect("it can be executed");
         replica.step_disk();

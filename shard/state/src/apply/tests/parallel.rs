@@ -5,7 +5,7 @@ use std::rc::Rc;
 use pinion_io::Mono;
 use pinion_io::disk::Disk;
 use pinion_io::task::{Class, Tasks};
-use pinion_lsm::{Cache, Crew, Engine, KeyRange, Options, Timestamp};
+use pinion_lsm::{Cache, CompactionPool, Engine, KeyRange, Options, Timestamp};
 use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_testkit::seeds::Seeds;
 
@@ -40,13 +40,14 @@ impl Cores {
     fn new(lanes: u32, seed: u64) -> Self {
         let (disk, sim) = (Disk::new(), SimDisk::new(seed, Faults::default()));
         let options = Options { lent_bytes_min: u64::MAX, scrub_bytes_per_second: 0, ..Options::default() };
-        let (mut replica, crew) = (Replica::on(disk, sim, lanes, options.clone(), 0), Crew::new(3));
+        let (mut replica, compaction_pool) =
+            (Replica::on(disk, sim, lanes, options.clone(), 0), CompactionPool::new(3));
         replica.control(1, 0, &[Control::Own { range: 1, version: 1, first_slot: 0, last_slot: 16383 }]);
-        replica.engine.join(&crew, 0);
+        replica.engine.join(&compaction_pool, 0);
         let siblings = [1, 2].map(|number| {
             let tasks = Tasks::new(Rc::new(Counter::default()));
             let engine = Engine::new(Disk::new(), tasks.spawner(), Cache::new(0), options.clone());
-            engine.join(&crew, number);
+            engine.join(&compaction_pool, number);
             (engine, tasks)
         });
         Self { replica, siblings, rng: fastrand::Rng::with_seed(seed), to_wake: Vec::new(), peaks: [0; 3] }

@@ -97,7 +97,7 @@ impl Replica {
         let engine = Engine::new(disk.clone(), spawner.clone(), Cache::new(cache_bytes), options);
         let opener = engine.clone();
         let opening = spawner.spawn_join(Class::Raft, async move { opener.open_tree(TreeId(16)).await });
-        let (tree, boundary) = loop {
+        let (tree, flush_point) = loop {
             tasks.run_all();
             if let Some(opened) = opening.take() {
                 break opened.expect("the disk is sound");
@@ -105,7 +105,7 @@ impl Replica {
             drive(&mut sim, &disk);
         };
         let lanes = Lanes::new(lanes).expect("it is in range");
-        let apply = Apply::open(tree, &boundary, lanes, spawner).expect("this version wrote it");
+        let apply = Apply::open(tree, &flush_point, lanes, spawner).expect("this version wrote it");
         Self { apply, engine, disk, sim, tasks, replies: Vec::new() }
     }
 

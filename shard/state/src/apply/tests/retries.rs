@@ -94,9 +94,9 @@ fn a_replay_inside_an_entry_skips_the_same_duplicates() {
     let entry = next_entry(&replica, data);
     let mut states = Vec::new();
     for is_replay in [false, true] {
-        let boundary =
+        let flush_point =
             crate::State::decode(&replica.apply.tree().flushed().state).expect("it was encoded here");
-        assert_eq!(boundary.within_entry, is_replay);
+        assert_eq!(flush_point.within_entry, is_replay);
         replica.apply.submit(entry.clone()).expect("it is the next");
         replica.settle();
         let last = replica.apply.published().0;

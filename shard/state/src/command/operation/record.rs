@@ -20,11 +20,11 @@ pub const CONFLICT: &str = "CONFLICT the records have changed";
 operations! {
     family 14;
 
-    /// Executes steps that write nothing. Replies with one bulk for each [`Step::Read`] and [`Step::Timestamp`],
+    /// Executes steps that write nothing. Replies with one bulk for each [`RecordStep::Read`] and [`RecordStep::Timestamp`],
     /// which [`decode`] takes.
-    read 1 ReadRecords { steps: Sequence<'a, Step<'a>> } => read_records;
+    read 1 ReadRecords { steps: Sequence<'a, RecordStep<'a>> } => read_records;
     /// The same for any steps.
-    write 2 WriteRecords { steps: Sequence<'a, Step<'a>> } => write_records;
+    write 2 WriteRecords { steps: Sequence<'a, RecordStep<'a>> } => write_records;
 }
 
 impl Operation<'_> {
@@ -37,8 +37,8 @@ impl Operation<'_> {
     /// Whether it reads records and asks for a timestamp. Only a session has one for it.
     #[must_use]
     pub fn is_stamped_read(&self) -> bool {
-        let steps =
-            (self.is_on_records() && !self.writes()).then(|| Sequence::<Step<'_>>::take(&mut &self.0[2..]));
+        let steps = (self.is_on_records() && !self.writes())
+            .then(|| Sequence::<RecordStep<'_>>::take(&mut &self.0[2..]));
         matches!(steps, Some(Ok(steps)) if steps.iter().any(|step| step.is_stamped()))
     }
 }
@@ -65,7 +65,7 @@ pub struct Range<'a> {
 
 /// A part of an operation. It sees the writes of those before it.
 #[derive(Clone, Copy, Debug)]
-pub enum Step<'a> {
+pub enum RecordStep<'a> {
     /// Returns the records of a range.
     Read(Range<'a>),
     /// Fails the operation with [`CONFLICT`], unless the records of a range have this [`fingerprint`].
@@ -82,7 +82,7 @@ pub enum Step<'a> {
     Move(Range<'a>, Key<'a>),
 }
 
-impl Step<'_> {
+impl RecordStep<'_> {
     const fn is_stamped(&self) -> bool {
         matches!(self, Self::Timestamp | Self::Append(..))
     }
@@ -107,7 +107,7 @@ impl<'a> Argument<'a> for Range<'a> {
     }
 }
 
-impl<'a> Argument<'a> for Step<'a> {
+impl<'a> Argument<'a> for RecordStep<'a> {
     fn put(&self, out: &mut Vec<u8>) {
         match *self {
             Self::Read(range) => (0_u8, range).put(out),
@@ -167,7 +167,7 @@ pub fn fingerprint<'r>(records: impl IntoIterator<Item = (&'r [u8], &'r [u8])>) 
     hasher.digest128()
 }
 
-/// The names and values in the reply to a [`Step::Read`].
+/// The names and values in the reply to a [`RecordStep::Read`].
 pub fn decode(mut reply: &[u8]) -> Result<Vec<Record>, Malformed> {
     let mut records = Vec::new();
     while !reply.is_empty() {
@@ -217,11 +217,11 @@ async fn move_records(tx: &mut Tx, range: Range<'_>, to: Key<'_>) -> Done {
     Ok(())
 }
 
-async fn execute(tx: &mut Tx, steps: Sequence<'_, Step<'_>>, may_write: bool) -> Done {
+async fn execute(tx: &mut Tx, steps: Sequence<'_, RecordStep<'_>>, may_write: bool) -> Done {
     let selected = tx.select(Keyspace::of_database(SYSTEM_DATABASE));
     let (results, is_stamped) = steps.iter().fold((0, false), |(results, is_stamped), step| {
         (
-            results + u32::from(matches!(step, Step::Read(_) | Step::Timestamp)),
+            results + u32::from(matches!(step, RecordStep::Read(_) | RecordStep::Timestamp)),
             is_stamped || step.is_stamped(),
         )
     });
@@ -231,37 +231,37 @@ async fn execute(tx: &mut Tx, steps: Sequence<'_, Step<'_>>, may_write: bool) ->
     for step in steps.iter() {
         tx.pace().await?;
         match step {
-            Step::Read(range) => {
+            RecordStep::Read(range) => {
                 let records = read(tx, range).await?;
                 tx.reply(Part::Bulk(&records))?;
             }
-            Step::Expect(range, sum) => {
+            RecordStep::Expect(range, sum) => {
                 if xxhash_rust::xxh3::xxh3_128(&read(tx, range).await?) != sum {
                     return Err(Stop::failure(CONFLICT));
                 }
             }
-            Step::ExpectTime(unix_ms) => {
+            RecordStep::ExpectTime(unix_ms) => {
                 let env = &tx.context().env;
                 if env.time_ms.saturating_sub_signed(env.time_shift_ms) < unix_ms {
                     return Err(Stop::failure(CONFLICT));
                 }
             }
-            Step::Timestamp => {
+            RecordStep::Timestamp => {
                 let mut record = Vec::new();
                 (stamp, &b""[..]).put(&mut record);
                 tx.reply(Part::Bulk(&record))?;
             }
-            Step::Write(..) | Step::Append(..) | Step::Move(..) if !may_write => {
+            RecordStep::Write(..) | RecordStep::Append(..) | RecordStep::Move(..) if !may_write => {
                 return Err(ReplyError::ReadOnly.into());
             }
-            Step::Append(key, name, value) => {
+            RecordStep::Append(key, name, value) => {
                 tx.put_element(&tx.elements(key, GENERATION), &[name, stamp].concat(), value.to_vec())?
             }
-            Step::Move(range, to) => move_records(tx, range, to).await?,
-            Step::Write(key, name, Some(value)) => {
+            RecordStep::Move(range, to) => move_records(tx, range, to).await?,
+            RecordStep::Write(key, name, Some(value)) => {
                 tx.put_element(&tx.elements(key, GENERATION), name, value.to_vec())?
             }
-            Step::Write(key, name, None) => tx.delete_element(&tx.elements(key, GENERATION), name)?,
+            RecordStep::Write(key, name, None) => tx.delete_element(&tx.elements(key, GENERATION), name)?,
         }
     }
     tx.select(selected);

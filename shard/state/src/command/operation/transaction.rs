@@ -12,7 +12,7 @@ use crate::encoding::key::{Keyspace, PREFIX_BYTES};
 use crate::encoding::part::Part;
 use crate::limits::PIN_LEASE_MS_MAX;
 use crate::replicated::DatabaseMap;
-use crate::replicated::records::{Standing, TransactionId, Update, group_id};
+use crate::replicated::records::{RecordState, TransactionId, Update, group_id};
 use crate::{Key, Malformed, OwnedReply, Reply, ReplyError};
 
 operations! {
@@ -287,7 +287,7 @@ async fn prepare(tx: &mut Tx, prepare: Prepare<'_>) -> Done {
     let positions = positions.map(|positions| positions.iter().collect());
     tx.update_records(Update::Insert(
         *id,
-        Standing::Prepared { primary: group_id(primary), positions, time_ms },
+        RecordState::Prepared { primary: group_id(primary), positions, time_ms },
     ));
     tx.reply(Part::Ok)
 }
@@ -296,8 +296,8 @@ async fn stage(tx: &mut Tx, stage: Stage<'_>) -> Done {
     let Stage { id, primary, time_ms, positions, secondaries, effects, .. } = stage;
     Box::pin(tx.store_effects(id, effects)).await?;
     let positions = positions.map(|positions| positions.iter().collect());
-    let standing = Standing::Prepared { primary: group_id(primary), positions, time_ms };
-    tx.update_records(Update::Stage(*id, standing, secondaries.iter().map(group_id).collect()));
+    let record_state = RecordState::Prepared { primary: group_id(primary), positions, time_ms };
+    tx.update_records(Update::Stage(*id, record_state, secondaries.iter().map(group_id).collect()));
     tx.reply(Part::Ok)
 }
 
@@ -312,14 +312,14 @@ async fn decide(tx: &mut Tx, Decide { id, secondaries }: Decide<'_>) -> Done {
         return tx.forward(Verdict::Aborted.reply());
     };
     let secondaries = secondaries.iter().map(group_id).collect();
-    tx.update_records(Update::Insert(*id, Standing::Committed { at, secondaries }));
+    tx.update_records(Update::Insert(*id, RecordState::Committed { at, secondaries }));
     tx.forward(Verdict::Committed(at).reply())
 }
 
 async fn commit(tx: &mut Tx, Commit { id, secondaries, effects, .. }: Commit<'_>) -> Done {
     let (at, secondaries) = (tx.context().env.at, secondaries.iter().map(group_id).collect());
     Box::pin(tx.apply_effects(effects, at)).await?;
-    tx.update_records(Update::Insert(*id, Standing::Committed { at, secondaries }));
+    tx.update_records(Update::Insert(*id, RecordState::Committed { at, secondaries }));
     tx.reply(at.0.cast_signed())
 }
 

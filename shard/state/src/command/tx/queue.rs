@@ -6,7 +6,7 @@ use std::rc::Rc;
 use pinion_io::task::Signal;
 
 #[derive(Default)]
-struct Place {
+struct QueueSlot {
     has_left: Cell<bool>,
     left: Signal,
 }
@@ -14,7 +14,7 @@ struct Place {
 /// Each task waits for the one before it, so a turn wakes only one.
 #[derive(Default)]
 pub(crate) struct Queue {
-    last: Cell<Option<Rc<Place>>>,
+    last: Cell<Option<Rc<QueueSlot>>>,
 }
 
 impl std::fmt::Debug for Queue {
@@ -24,7 +24,7 @@ impl std::fmt::Debug for Queue {
 }
 
 /// Dropping it lets the next task go on.
-pub(super) struct Front(Rc<Place>);
+pub(super) struct Front(Rc<QueueSlot>);
 
 impl Queue {
     pub(super) async fn reach_front(&self) -> Front {

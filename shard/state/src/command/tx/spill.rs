@@ -23,7 +23,7 @@ const STEP_BYTES: usize = 512 << 10;
 /// The first step, for which reads wait, and each later one also end after this much work.
 const STEP_WORK_BYTES: [usize; 2] = [256 << 10, 16 << 20];
 /// A step is sent again for this many milliseconds while its leader is overloaded.
-const PATIENCE_MS: u64 = 60_000;
+const TIMEOUT_MS: u64 = 60_000;
 
 impl Tx {
     /// Whether the command may call [`Tx::spill`]. Its new generation then differs from those of all its inputs, so it
@@ -83,7 +83,7 @@ impl Tx {
         (self.written_bytes, self.processed_bytes, self.element_bytes, self.rows) = (0, 0, 0, 0);
         let (Some(group), remote) = (group, self.remote_mut()) else { return Ok(()) };
         let record = share.with_arguments(|_, effects| Spill { id: &remote.id, effects }.encode());
-        let until = link.now().plus_millis(PATIENCE_MS);
+        let until = link.now().plus_millis(TIMEOUT_MS);
         loop {
             match link.read(group, 0, record.clone()).await {
                 Ok(_) => return Ok(()),

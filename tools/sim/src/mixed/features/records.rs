@@ -2,7 +2,7 @@
 
 use pinion_protocol::resp::reply::Value;
 use pinion_state::Key;
-use pinion_state::operation::record::{self, Range, ReadRecords, Record, Step, WriteRecords};
+use pinion_state::operation::record::{self, Range, ReadRecords, Record, RecordStep, WriteRecords};
 use pinion_state::operation::{Encode as _, Sequence};
 
 use crate::mixed::client::{Client, Outcome, World};
@@ -21,9 +21,10 @@ impl Gateway {
         Ok(Self(world.connect_gateway()?.accepting(&["CONFLICT"])))
     }
 
-    fn send(&mut self, steps: &[Step<'_>]) {
-        let writes =
-            steps.iter().any(|step| matches!(step, Step::Write(..) | Step::Append(..) | Step::Move(..)));
+    fn send(&mut self, steps: &[RecordStep<'_>]) {
+        let writes = steps.iter().any(|step| {
+            matches!(step, RecordStep::Write(..) | RecordStep::Append(..) | RecordStep::Move(..))
+        });
         let mut packed = Vec::new();
         let steps = Sequence::pack(steps.iter().copied(), &mut packed);
         let operation = if writes { WriteRecords { steps }.encode() } else { ReadRecords { steps }.encode() };
@@ -45,7 +46,7 @@ impl Gateway {
     }
 
     /// Executes steps that must not conflict, and that read `N` records.
-    async fn call<const N: usize>(&mut self, steps: &[Step<'_>]) -> Outcome<[Record; N]> {
+    async fn call<const N: usize>(&mut self, steps: &[RecordStep<'_>]) -> Outcome<[Record; N]> {
         self.send(steps);
         let records = self.reply().await?.ok_or_else(|| self.0.violation("a conflict without a rival"))?;
         records.try_into().map_err(|records| self.0.violation(&format!("wrong records: {records:?}")))
@@ -61,8 +62,8 @@ pub(super) async fn transactions(world: &World, round: u64) -> Outcome {
     let (mut gateways, empty) =
         ([Gateway::connect(world)?, Gateway::connect(world)?], record::fingerprint([]));
     for (gateway, key) in gateways.iter_mut().zip(keys) {
-        let claim = Step::Write(key, b"claim", Some(tag.as_bytes()));
-        gateway.send(&[Step::Expect(left, empty), Step::Expect(right, empty), claim]);
+        let claim = RecordStep::Write(key, b"claim", Some(tag.as_bytes()));
+        gateway.send(&[RecordStep::Expect(left, empty), RecordStep::Expect(right, empty), claim]);
         world.pause(4).await;
     }
     let [first, second] = &mut gateways;
@@ -72,10 +73,15 @@ pub(super) async fn transactions(world: &World, round: u64) -> Outcome {
         both => return Err(first.0.violation(&format!("not exactly one claim has committed: {both:?}"))),
     };
     world.pause(300).await;
-    let [(read_at, _), claim] = first.call(&[Step::Timestamp, Step::Read(left), Step::Read(right)]).await?;
-    let unchanged = Step::Expect(claimed, record::fingerprint([(&claim.0[..], &claim.1[..])]));
-    let steps =
-        [unchanged, Step::Move(claimed, moved.key), Step::Append(moved.key, b"log", b""), Step::Timestamp];
+    let [(read_at, _), claim] =
+        first.call(&[RecordStep::Timestamp, RecordStep::Read(left), RecordStep::Read(right)]).await?;
+    let unchanged = RecordStep::Expect(claimed, record::fingerprint([(&claim.0[..], &claim.1[..])]));
+    let steps = [
+        unchanged,
+        RecordStep::Move(claimed, moved.key),
+        RecordStep::Append(moved.key, b"log", b""),
+        RecordStep::Timestamp,
+    ];
     let [(moved_at, _)] = second.call(&steps).await?;
     // The timestamps are inverted.
     if moved_at >= read_at {
@@ -91,7 +97,7 @@ pub(super) async fn transactions(world: &World, round: u64) -> Outcome {
 /// Reads the records of some keys through one gateway.
 pub(super) async fn check(world: &World, facts: &[Fact]) -> Outcome {
     let mut gateway = Gateway::connect(world)?;
-    facts.iter().for_each(|(key, _)| gateway.send(&[Step::Read(all_of(Key::new(key.as_bytes())))]));
+    facts.iter().for_each(|(key, _)| gateway.send(&[RecordStep::Read(all_of(Key::new(key.as_bytes())))]));
     for (_, expected) in facts {
         let records = gateway.reply().await?;
         if records.as_ref() != Some(expected) {

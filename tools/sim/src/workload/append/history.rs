@@ -11,14 +11,14 @@ use super::Form;
 use crate::workload::graph::Access;
 use crate::workload::{Span, Status, graph};
 
-pub(super) enum Step {
+pub(super) enum ListOperation {
     /// `length` is the number of elements after the append, if the reply says so.
     Append { key: usize, element: u64, length: Option<u64> },
     /// `elements` is empty unless the transaction was acknowledged.
     Read { key: usize, elements: Vec<u64> },
 }
 
-impl Step {
+impl ListOperation {
     pub const fn read(key: usize) -> Self {
         Self::Read { key, elements: Vec::new() }
     }
@@ -32,7 +32,7 @@ impl Step {
 pub(super) struct Transaction {
     pub form: Form,
     pub span: Span,
-    pub steps: Vec<Step>,
+    pub steps: Vec<ListOperation>,
 }
 
 impl fmt::Display for Transaction {
@@ -41,9 +41,11 @@ impl fmt::Display for Transaction {
         const SHOWN: usize = 4;
         write!(f, "{} {:?}:", self.span, self.form)?;
         self.steps.iter().try_for_each(|step| match step {
-            Step::Append { key, element, .. } => write!(f, " append({key}, {element})"),
-            Step::Read { key, .. } if self.span.status.ended().is_none() => write!(f, " read({key})"),
-            Step::Read { key, elements } => match elements.len().saturating_sub(SHOWN) {
+            ListOperation::Append { key, element, .. } => write!(f, " append({key}, {element})"),
+            ListOperation::Read { key, .. } if self.span.status.ended().is_none() => {
+                write!(f, " read({key})")
+            }
+            ListOperation::Read { key, elements } => match elements.len().saturating_sub(SHOWN) {
                 0 => write!(f, " read({key})={elements:?}"),
                 hidden => write!(f, " read({key})={hidden}+{:?}", &elements[hidden..]),
             },
@@ -80,14 +82,14 @@ impl<'a> History<'a> {
         Err(involved.iter().fold(anomaly, |text, &index| format!("{text}\n  {}", self.describe(index))))
     }
 
-    fn steps(&self) -> impl Iterator<Item = (usize, &'a Step)> + use<'a> {
+    fn steps(&self) -> impl Iterator<Item = (usize, &'a ListOperation)> + use<'a> {
         self.0.iter().enumerate().flat_map(|(index, it)| it.steps.iter().map(move |step| (index, step)))
     }
 
     fn reads(&self) -> Result<BTreeMap<usize, Reads<'a>>, String> {
         let mut keys = BTreeMap::new();
         for (index, step) in self.steps().filter(|&(index, _)| self.0[index].span.status.ended().is_some()) {
-            let Step::Read { key, elements } = step else { continue };
+            let ListOperation::Read { key, elements } = step else { continue };
             let reads = keys.entry(*key).or_insert(Reads { longest: (elements, index), latest: index });
             let (longest, reader) = reads.longest;
             if let Some((one, other)) = longest.iter().zip(elements).find(|(one, other)| one != other) {
@@ -104,9 +106,9 @@ impl<'a> History<'a> {
 
     /// The version that each element created, for the elements that were read.
     fn versions(&self, reads: &BTreeMap<usize, Reads<'_>>) -> Result<BTreeMap<u64, u64>, String> {
-        let append = |(index, step): (usize, &Step)| match *step {
-            Step::Append { key, element, .. } => Some(((key, element), index)),
-            Step::Read { .. } => None,
+        let append = |(index, step): (usize, &ListOperation)| match *step {
+            ListOperation::Append { key, element, .. } => Some(((key, element), index)),
+            ListOperation::Read { .. } => None,
         };
         let writers: BTreeMap<(usize, u64), usize> = self.steps().filter_map(append).collect();
         let mut versions = BTreeMap::new();
@@ -135,27 +137,32 @@ impl<'a> History<'a> {
     ) -> Result<graph::Transaction, String> {
         let Transaction { span, ref steps, .. } = self.0[index];
         let is_acknowledged = span.status.ended().is_some();
-        let was_read =
-            |step: &Step| matches!(step, Step::Append { element, .. } if versions.contains_key(element));
+        let was_read = |step: &ListOperation| matches!(step, ListOperation::Append { element, .. } if versions.contains_key(element));
         let has_committed = is_acknowledged || steps.iter().any(was_read);
         let mut accesses = Vec::new();
         for step in steps.iter().filter(|_| has_committed) {
             let access = match *step {
-                Step::Read { ref elements, .. } if is_acknowledged => Access::Read(elements.len() as u64),
-                Step::Read { .. } => continue,
-                Step::Append { key, element, length } => match (versions.get(&element), reads.get(&key)) {
-                    (Some(&version), _) if length.is_some_and(|length| length != version) => {
-                        let anomaly =
-                            format!("wrong reply: {element} is at position {version}, not {length:?}");
-                        return self.report(anomaly, &[index]);
+                ListOperation::Read { ref elements, .. } if is_acknowledged => {
+                    Access::Read(elements.len() as u64)
+                }
+                ListOperation::Read { .. } => continue,
+                ListOperation::Append { key, element, length } => {
+                    match (versions.get(&element), reads.get(&key)) {
+                        (Some(&version), _) if length.is_some_and(|length| length != version) => {
+                            let anomaly =
+                                format!("wrong reply: {element} is at position {version}, not {length:?}");
+                            return self.report(anomaly, &[index]);
+                        }
+                        (Some(&version), _) => Access::Write(version),
+                        (None, Some(reads)) if span.is_before(self.0[reads.latest].span.begun) => {
+                            return self.report(
+                                format!("lost append: {element} in key {key}"),
+                                &[index, reads.latest],
+                            );
+                        }
+                        (None, _) => Access::WriteUnseen,
                     }
-                    (Some(&version), _) => Access::Write(version),
-                    (None, Some(reads)) if span.is_before(self.0[reads.latest].span.begun) => {
-                        return self
-                            .report(format!("lost append: {element} in key {key}"), &[index, reads.latest]);
-                    }
-                    (None, _) => Access::WriteUnseen,
-                },
+                }
             };
             accesses.push((step.key(), access));
         }
@@ -175,8 +182,8 @@ mod tests {
             let numbers: Vec<u64> =
                 word[2..].split_terminator([',', '@']).map(|it| it.parse().unwrap()).collect();
             match &word[1..2] {
-                "+" => Step::Append { key, element: numbers[0], length: numbers.get(1).copied() },
-                _ => Step::Read { key, elements: numbers },
+                "+" => ListOperation::Append { key, element: numbers[0], length: numbers.get(1).copied() },
+                _ => ListOperation::Read { key, elements: numbers },
             }
         };
         let transaction = |line: &&str| {

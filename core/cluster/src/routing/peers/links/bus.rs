@@ -4,9 +4,9 @@
 //! part of that queue, so log entries still find room. A node receives them only if its card has
 //! [`PROTOCOL_OF_BUS`], or on a connection on which it has sent one itself.
 
-use pinion_protocol::card::PROTOCOL_OF_BUS;
+use pinion_protocol::handshake::PROTOCOL_OF_BUS;
 use pinion_protocol::packet::Kind;
-use pinion_runtime::budget::ledger::OVERDRAFT_BYTES_MAX;
+use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
 use pinion_state::CoreId;
 use pinion_state::members::Level;
 
@@ -18,7 +18,7 @@ pub enum BusPeer {
     /// The link that this core made to the node in this place.
     Link(usize),
     /// The connection that another core made.
-    Guest(CoreId),
+    RemoteRequester(CoreId),
 }
 
 /// What a guest uses of the bus.
@@ -37,9 +37,9 @@ impl Links {
         let carries = |(_, peer): &(usize, &super::Peer)| {
             matches!(peer.state, State::Up(..))
                 && peer
-                    .card
+                    .handshake
                     .as_ref()
-                    .is_some_and(|card| self.own.protocol_with(card) >= Some(PROTOCOL_OF_BUS))
+                    .is_some_and(|handshake| self.own.protocol_with(handshake) >= Some(PROTOCOL_OF_BUS))
         };
         self.peers.iter().enumerate().filter(carries).map(|(place, _)| place)
     }
@@ -71,8 +71,13 @@ impl Links {
     #[doc(hidden)]
     pub fn reply_bus(&mut self, to: CoreId, packet: &[u8]) {
         let bytes_max = self.unsent_by_one() + OVERDRAFT_BYTES_MAX;
-        let guest = self.guests.iter_mut().find(|guest| guest.name == to && guest.bus != BusUse::None);
-        let Some(stream) = guest.map(|guest| &mut guest.stream) else { return };
+        let remote_requester = self
+            .remote_requesters
+            .iter_mut()
+            .find(|remote_requester| remote_requester.name == to && remote_requester.bus != BusUse::None);
+        let Some(stream) = remote_requester.map(|remote_requester| &mut remote_requester.stream) else {
+            return;
+        };
         stream.is_over |= !stream.has_room(bytes_max);
         if !stream.is_over {
             stream.put_in_order(Kind::Bus, packet.len(), |out| out.extend_from_slice(packet));
@@ -82,14 +87,19 @@ impl Links {
     /// Sets whether a guest receives the changed keys of this node.
     #[doc(hidden)]
     pub fn set_tracking(&mut self, name: CoreId, is_on: bool) {
-        if let Some(guest) = self.guests.iter_mut().find(|guest| guest.name == name) {
-            guest.bus = if is_on { BusUse::Changes } else { BusUse::Queries };
+        if let Some(remote_requester) =
+            self.remote_requesters.iter_mut().find(|remote_requester| remote_requester.name == name)
+        {
+            remote_requester.bus = if is_on { BusUse::Changes } else { BusUse::Queries };
         }
     }
 
     /// The guests that receive the changed keys of this node.
     #[doc(hidden)]
-    pub fn tracking_guests(&self) -> impl Iterator<Item = CoreId> {
-        self.guests.iter().filter(|guest| guest.bus == BusUse::Changes).map(|guest| guest.name)
+    pub fn tracking_remote_requesters(&self) -> impl Iterator<Item = CoreId> {
+        self.remote_requesters
+            .iter()
+            .filter(|remote_requester| remote_requester.bus == BusUse::Changes)
+            .map(|remote_requester| remote_requester.name)
     }
 }

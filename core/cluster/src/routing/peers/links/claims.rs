@@ -16,8 +16,8 @@
 use std::collections::BTreeMap;
 
 use pinion_io::Mono;
-use pinion_protocol::card::Card;
 use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::handshake::Handshake;
 use pinion_state::limits::NODES_MAX;
 
 use super::Links;
@@ -38,7 +38,7 @@ pub(super) struct Claims {
 
 impl Claims {
     /// Notes a claim for the member `expected`. Returns whether a majority of the other voting members agrees.
-    fn add(&mut self, caller: &Card, expected: u64, now: Mono) -> bool {
+    fn add(&mut self, caller: &Handshake, expected: u64, now: Mono) -> bool {
         self.callers.retain(|_, (_, at)| now < at.plus_millis(CLAIM_MS));
         if self.callers.len() < NODES_MAX {
             self.callers.insert(caller.node, (caller.cluster.clone(), now));
@@ -52,7 +52,7 @@ impl Claims {
 
 /// Whether this node gives way to the cluster of `caller`. The peers that it has met count too, because a node that
 /// has just started may not know its members yet.
-fn may_be_second_cluster(own: &Card, peers_met: usize, caller: &Card) -> bool {
+fn may_be_second_cluster(own: &Handshake, peers_met: usize, caller: &Handshake) -> bool {
     let voters = caller.members.iter().filter(|node| !caller.readers.contains(node)).count();
     own.founders == [own.node]
         && own.members.len().max(1 + peers_met) < voters
@@ -74,13 +74,17 @@ impl Links {
     /// The member that was last reached at the address of a peer, unless it has left or moved.
     pub(super) fn member_expected_at(&self, place: usize) -> Option<u64> {
         let peer = &self.peers[place];
-        let has_not_moved = |node: &u64| self.cards().flatten().all(|card| card.node != *node);
-        let node = peer.card.as_ref().map(|card| card.node).or_else(|| peer.remembered.filter(has_not_moved));
+        let has_not_moved = |node: &u64| self.handshakes().flatten().all(|handshake| handshake.node != *node);
+        let node = peer
+            .handshake
+            .as_ref()
+            .map(|handshake| handshake.node)
+            .or_else(|| peer.remembered.filter(has_not_moved));
         node.filter(|node| self.own.members.contains(node))
     }
 
     /// Takes the hello of a node that expects the member `expected` here.
-    pub(super) fn hear_claim(&mut self, caller: &Card, expected: u64, now: Mono) {
+    pub(super) fn hear_claim(&mut self, caller: &Handshake, expected: u64, now: Mono) {
         let own = &self.own;
         let Some(cluster) = caller.cluster.as_ref().filter(|_| caller.cluster != own.cluster) else { return };
         if caller.dialed != Some(own.endpoint()) {
@@ -88,13 +92,13 @@ impl Links {
         }
         let (address, node, other) = (own.endpoint(), caller.node, caller.endpoint());
         let may_be_wrong = |peers_met| may_be_second_cluster(own, peers_met, caller);
-        let register = self
+        let cluster_view = self
             .starts
             .0
             .as_ref()
             .filter(|it| it.starts.peers_met_unless_restored().is_some_and(may_be_wrong));
-        if let Some(register) = register.filter(|_| self.claims.add(caller, expected, now)) {
-            register.starts.retire(format!(
+        if let Some(cluster_view) = cluster_view.filter(|_| self.claims.add(caller, expected, now)) {
+            cluster_view.starts.retire(format!(
                 "this node has created a second cluster at {address}: the members of cluster {cluster}, such as {other}, \
                  know their member {expected:012x} at this address. Its data is kept. Put that member's data directory \
                  back, or start with an empty one, --nodes \"{address} {other}\" and --join {expected:012x}. To serve this \
@@ -113,40 +117,44 @@ impl Links {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::card;
+    use super::super::tests::handshake;
     use super::*;
 
     #[test]
     fn only_a_simultaneous_majority_of_one_cluster_wins_an_address() {
         let (mut claims, now) = (Claims::default(), Mono(0));
-        assert!(!claims.add(&card(2), 1, now) && !claims.add(&card(2), 1, now), "one caller counts once");
-        assert!(!claims.add(&Card { cluster: Some("other".to_owned()), ..card(3) }, 1, now));
+        assert!(
+            !claims.add(&handshake(2), 1, now) && !claims.add(&handshake(2), 1, now),
+            "one caller counts once"
+        );
+        assert!(!claims.add(&Handshake { cluster: Some("other".to_owned()), ..handshake(3) }, 1, now));
         let later = now.plus_millis(CLAIM_MS);
-        assert!(!claims.add(&card(3), 1, later), "the first claim has expired");
-        assert!(claims.add(&card(2), 1, later));
-        assert!(!Claims::default().add(&Card { readers: vec![2], ..card(2) }, 1, now));
+        assert!(!claims.add(&handshake(3), 1, later), "the first claim has expired");
+        assert!(claims.add(&handshake(2), 1, later));
+        assert!(!Claims::default().add(&Handshake { readers: vec![2], ..handshake(2) }, 1, now));
     }
 
     #[test]
     fn only_the_creator_of_a_smaller_cluster_gives_way() {
-        let caller = Card { members: vec![7, 8, 9], node: 8, ..card(2) };
-        let own = |members: &[u64]| Card { founders: vec![1], members: members.to_vec(), ..card(1) };
+        let caller = Handshake { members: vec![7, 8, 9], node: 8, ..handshake(2) };
+        let own =
+            |members: &[u64]| Handshake { founders: vec![1], members: members.to_vec(), ..handshake(1) };
         assert!(
             may_be_second_cluster(&own(&[1]), 0, &caller) && may_be_second_cluster(&own(&[1, 2]), 1, &caller)
         );
         assert!(!may_be_second_cluster(&own(&[1, 2, 3]), 0, &caller), "both have the same size");
         assert!(!may_be_second_cluster(&own(&[1]), 2, &caller), "it has not read its members yet");
-        assert!(!may_be_second_cluster(&Card { founders: vec![1, 2], ..own(&[1, 2]) }, 1, &caller));
-        assert!(!may_be_second_cluster(&own(&[1, 2]), 1, &Card { readers: vec![9], ..caller }));
+        assert!(!may_be_second_cluster(&Handshake { founders: vec![1, 2], ..own(&[1, 2]) }, 1, &caller));
+        assert!(!may_be_second_cluster(&own(&[1, 2]), 1, &Handshake { readers: vec![9], ..caller }));
     }
 
     #[test]
     fn only_the_address_of_a_member_is_claimed() {
-        let mut links = Links::new(card(1), &[card(2).address, card(3).address], 1 << 20);
+        let mut links = Links::new(handshake(1), &[handshake(2).address, handshake(3).address], 1 << 20);
         assert_eq!(links.member_expected_at(0), None, "it is only configured");
-        links.remember_members(&[(card(2).endpoint(), 2), (card(3).endpoint(), 9)].into());
+        links.remember_members(&[(handshake(2).endpoint(), 2), (handshake(3).endpoint(), 9)].into());
         assert_eq!([0, 1].map(|place| links.member_expected_at(place)), [Some(2), None]);
-        links.peers[1].card = Some(card(2));
+        links.peers[1].handshake = Some(handshake(2));
         assert_eq!([0, 1].map(|place| links.member_expected_at(place)), [None, Some(2)], "it has moved");
     }
 }

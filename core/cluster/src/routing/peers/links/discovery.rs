@@ -7,8 +7,8 @@
 //! some members puts their ids in a ping, and the answer names their endpoints. An older program sends a plain pong.
 
 use pinion_io::Mono;
-use pinion_protocol::card::{Card, KNOWN_MAX};
 use pinion_protocol::endpoint::Endpoint;
+use pinion_protocol::handshake::{Handshake, KNOWN_MAX};
 use pinion_protocol::packet::{self, Kind};
 use pinion_state::NodeId;
 use pinion_state::limits::{MEMBERS_MAX, NODES_MAX};
@@ -30,8 +30,8 @@ pub(super) struct Lookup {
 }
 
 impl Lookup {
-    pub fn note(&mut self, card: &Card) {
-        self.members_told = self.members_told.max(card.members.len().min(NODES_MAX));
+    pub fn note(&mut self, handshake: &Handshake) {
+        self.members_told = self.members_told.max(handshake.members.len().min(NODES_MAX));
     }
 }
 
@@ -42,7 +42,7 @@ impl Links {
         self.meet_endpoints(&leaders.met_endpoints(), now);
         leaders.remembered().into_iter().for_each(|members| self.remember_members(members));
         if self.own.core == 0 {
-            leaders.note_reached(self.cards().flatten());
+            leaders.note_reached(self.handshakes().flatten());
         }
     }
 
@@ -50,7 +50,7 @@ impl Links {
     pub(crate) fn place_finder(&self) -> impl Fn(NodeId) -> Option<usize> + use<> {
         let up = self.peers.iter().enumerate().filter(|(_, peer)| matches!(peer.state, State::Up(..)));
         let mut places =
-            Vec::from_iter(up.filter_map(|(place, peer)| Some((peer.card.as_ref()?.node, place))));
+            Vec::from_iter(up.filter_map(|(place, peer)| Some((peer.handshake.as_ref()?.node, place))));
         tiny_sort::unstable::sort(&mut places);
         move |NodeId(node)| {
             let &(found, place) = places.get(places.partition_point(|(other, _)| *other < node))?;
@@ -60,9 +60,11 @@ impl Links {
 
     /// The endpoints for this node's card.
     pub(super) fn successors(&self) -> Vec<Endpoint> {
-        let mut cards: Vec<&Card> = self.cards().flatten().collect();
-        tiny_sort::stable::sort_by_key(&mut cards, |card| card.node.wrapping_sub(self.own.node));
-        cards.into_iter().take(KNOWN_MAX).map(Card::endpoint).collect()
+        let mut handshakes: Vec<&Handshake> = self.handshakes().flatten().collect();
+        tiny_sort::stable::sort_by_key(&mut handshakes, |handshake| {
+            handshake.node.wrapping_sub(self.own.node)
+        });
+        handshakes.into_iter().take(KNOWN_MAX).map(Handshake::endpoint).collect()
     }
 
     /// Asks one node for the members that this core has never reached, if a lookup is due.
@@ -73,7 +75,7 @@ impl Links {
         self.lookup.due = now.plus_millis(LOOKUP_MS);
         self.lookup.round += 1;
         let mut reached: Vec<u64> =
-            self.cards().flatten().map(|card| card.node).chain([self.own.node]).collect();
+            self.handshakes().flatten().map(|handshake| handshake.node).chain([self.own.node]).collect();
         tiny_sort::unstable::sort(&mut reached);
         let missing: Vec<u64> = self
             .own
@@ -95,18 +97,20 @@ impl Links {
     }
 
     /// Tells a guest where the members are whose ids it has sent.
-    pub(super) fn answer_lookup(&mut self, guest: usize, ids: &[u8]) {
+    pub(super) fn answer_lookup(&mut self, remote_requester: usize, ids: &[u8]) {
         let ids: Vec<u64> =
             ids.as_chunks().0.iter().take(KNOWN_MAX).copied().map(u64::from_le_bytes).collect();
         let found: Vec<Endpoint> = self
-            .cards()
+            .handshakes()
             .flatten()
-            .filter(|card| ids.contains(&card.node))
+            .filter(|handshake| ids.contains(&handshake.node))
             .take(KNOWN_MAX)
-            .map(Card::endpoint)
+            .map(Handshake::endpoint)
             .collect();
         let body = serde_json::to_vec(&found).expect("endpoints are text");
-        packet::put(&mut self.guests[guest].stream.out, Kind::Endpoints, |out| out.extend(body));
+        packet::put(&mut self.remote_requesters[remote_requester].stream.out, Kind::Endpoints, |out| {
+            out.extend(body)
+        });
     }
 }
 
@@ -117,10 +121,11 @@ pub(super) fn read_answer(body: &[u8]) -> Result<Vec<Endpoint>, String> {
 }
 
 /// What a core keeps of a peer's card. With their lists, all cards would grow with the square of the nodes.
-pub(super) fn without_long_lists(card: Card) -> Card {
-    let card = Card { founders: Vec::new(), nodes: Vec::new(), named_nodes: Vec::new(), ..card };
-    if card.members.len().max(card.known.len() + card.known_names.len()) <= MEMBERS_MAX {
-        return card;
+pub(super) fn without_long_lists(handshake: Handshake) -> Handshake {
+    let handshake =
+        Handshake { founders: Vec::new(), nodes: Vec::new(), named_nodes: Vec::new(), ..handshake };
+    if handshake.members.len().max(handshake.known.len() + handshake.known_names.len()) <= MEMBERS_MAX {
+        return handshake;
     }
-    Card { members: Vec::new(), known: Vec::new(), known_names: Vec::new(), ..card }
+    Handshake { members: Vec::new(), known: Vec::new(), known_names: Vec::new(), ..handshake }
 }

@@ -1,6 +1,6 @@
 //! The hello that opens a link, and the answer to the hello of a guest.
 
-use pinion_protocol::card::{Card, Change};
+use pinion_protocol::handshake::{Change, Handshake};
 use pinion_runtime::Outbox;
 use pinion_state::members::Level;
 use serde_json::{Value, json};
@@ -20,25 +20,25 @@ pub(super) struct Extras {
 }
 
 impl Extras {
-    pub fn read(card: &[u8]) -> Self {
-        let card: Value = serde_json::from_slice(card).unwrap_or_default();
-        let progress = card["progress"].as_array().into_iter().flatten().map_while(Value::as_u64);
+    pub fn read(handshake: &[u8]) -> Self {
+        let handshake: Value = serde_json::from_slice(handshake).unwrap_or_default();
+        let progress = handshake["progress"].as_array().into_iter().flatten().map_while(Value::as_u64);
         Self {
-            start: card["start"][0].as_u64().zip(card["start"][1].as_u64()),
+            start: handshake["start"][0].as_u64().zip(handshake["start"][1].as_u64()),
             progress: progress.collect(),
-            expected: card["expected"].as_u64(),
+            expected: handshake["expected"].as_u64(),
         }
     }
 
     /// Adds these fields to an encoded card.
-    fn add_to(self, mut card: Vec<u8>) -> Vec<u8> {
+    fn add_to(self, mut handshake: Vec<u8>) -> Vec<u8> {
         let progress = Some(self.progress).filter(|logs| !logs.is_empty());
         let fields =
             [("start", json!(self.start)), ("progress", json!(progress)), ("expected", json!(self.expected))];
         for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
-            card.splice(1..1, format!(r#""{name}":{value},"#).into_bytes());
+            handshake.splice(1..1, format!(r#""{name}":{value},"#).into_bytes());
         }
-        card
+        handshake
     }
 }
 
@@ -47,7 +47,7 @@ impl Links {
     pub(super) fn hello(&self, place: usize) -> Vec<u8> {
         let (start, expected) = (self.starts.current(), self.member_expected_at(place));
         Extras { start, expected, ..Extras::default() }
-            .add_to(self.card(Some(self.peers[place].address.clone())))
+            .add_to(self.handshake(Some(self.peers[place].address.clone())))
     }
 
     /// Answers the hello of the guest in a place. An error ends its connection.
@@ -58,51 +58,59 @@ impl Links {
         outbox: &mut Outbox,
         news: &mut Vec<News>,
     ) -> Result<(), String> {
-        let (card, extras, welcome) = (Card::read(hello)?, Extras::read(hello), self.card(None));
+        let (handshake, extras, welcome) =
+            (Handshake::read(hello)?, Extras::read(hello), self.handshake(None));
         if let Some(expected) = extras.expected {
-            self.hear_claim(&card, expected, self.guests[place].stream.heard_at);
+            self.hear_claim(&handshake, expected, self.remote_requesters[place].stream.heard_at);
         }
-        let (own, guest) = (&self.own, &mut self.guests[place]);
+        let (own, remote_requester) = (&self.own, &mut self.remote_requesters[place]);
         let misnamed = own
-            .other_name(&card)
-            .filter(|_| matches!(card.change, Some(Change::Join(_) | Change::JoinAsReader)));
-        if let Some(change) = card.change.filter(|_| misnamed.is_none() && own.protocol_with(&card).is_some())
+            .other_name(&handshake)
+            .filter(|_| matches!(handshake.change, Some(Change::Join(_) | Change::JoinAsReader)));
+        if let Some(change) =
+            handshake.change.filter(|_| misnamed.is_none() && own.protocol_with(&handshake).is_some())
         {
-            news.push(News::Change(guest.name, card.node, Level(card.level), change));
+            news.push(News::Change(remote_requester.name, handshake.node, Level(handshake.level), change));
             return Ok(());
         }
-        let objection = own.objection(&card);
+        let objection = own.objection(&handshake);
         // A node that is bootstrapping only asks who this one is, but it must understand the answer.
-        let is_judged = card.cluster.is_some() || own.protocol_with(&card).is_none();
+        let is_judged = handshake.cluster.is_some() || own.protocol_with(&handshake).is_none();
         let mut refusal = misnamed.or(objection.filter(|_| is_judged));
-        if card.dialed.as_ref().is_some_and(|dialed| *dialed != own.endpoint()) && card.node == own.node {
+        if handshake.dialed.as_ref().is_some_and(|dialed| *dialed != own.endpoint())
+            && handshake.node == own.node
+        {
             refusal = Some("that address leads to this node itself".to_owned());
-        } else if refusal.is_none() && card.cluster.is_some() {
+        } else if refusal.is_none() && handshake.cluster.is_some() {
             // Also if it is refused below: this node then dials it, and so tells it the right endpoint.
-            met(&[vec![card.endpoint()], card.known_endpoints()].concat(), news);
-            refusal = card.dialed.as_ref().filter(|it| **it != own.endpoint()).map(|_| answers_there(own));
+            met(&[vec![handshake.endpoint()], handshake.known_endpoints()].concat(), news);
+            refusal =
+                handshake.dialed.as_ref().filter(|it| **it != own.endpoint()).map(|_| answers_there(own));
         }
         if let Some(objection) = refusal {
-            packet::put(&mut guest.stream.out, Kind::Refusal, |out| out.extend(objection.as_bytes()));
-            guest.stream.flush(outbox);
+            packet::put(&mut remote_requester.stream.out, Kind::Refusal, |out| {
+                out.extend(objection.as_bytes())
+            });
+            remote_requester.stream.flush(outbox);
             return Err(objection);
         }
         // Nodes compare the factor of the first start. A tool, which has no id, needs the one in force.
-        let welcome = match self.changed_factor.filter(|_| card.node == 0) {
+        let welcome = match self.changed_factor.filter(|_| handshake.node == 0) {
             None => welcome,
-            replication_factor => Card { replication_factor, ..Card::read(&welcome)? }.to_bytes(),
+            replication_factor => Handshake { replication_factor, ..Handshake::read(&welcome)? }.to_bytes(),
         };
-        let welcome = self.starts.seen(card.node).add_to(welcome);
-        packet::put(&mut guest.stream.out, Kind::Welcome, |out| out.extend(welcome));
-        if card.cluster.is_none() {
-            guest.stream.flush(outbox);
+        let welcome = self.starts.seen(handshake.node).add_to(welcome);
+        packet::put(&mut remote_requester.stream.out, Kind::Welcome, |out| out.extend(welcome));
+        if handshake.cluster.is_none() {
+            remote_requester.stream.flush(outbox);
             return Err(String::new());
         }
-        let from = (card.node, card.core);
-        (guest.from, guest.start) = (Some(from), extras.start.map(|start| (card.node, start)));
-        guest.announce(self.announced);
+        let from = (handshake.node, handshake.core);
+        (remote_requester.from, remote_requester.start) =
+            (Some(from), extras.start.map(|start| (handshake.node, start)));
+        remote_requester.announce(self.announced);
         // The other core has given up the connection that it had before.
-        for (at, other) in self.guests.iter_mut().enumerate() {
+        for (at, other) in self.remote_requesters.iter_mut().enumerate() {
             other.stream.is_over |= at != place && other.from == Some(from);
         }
         Ok(())

@@ -5,7 +5,7 @@ use pinion_state::NodeId;
 use pinion_state::limits::{HEARTBEAT_TICKS, TICK_MS};
 use pinion_state::members::Level;
 
-use super::{Guest, Kind, Links, State, packet};
+use super::{Kind, Links, RemoteRequester, State, packet};
 
 /// While a level waits to come in force, nodes are asked so often whether they are there, in milliseconds.
 pub const HEARTBEAT_MS: u64 = HEARTBEAT_TICKS as u64 * TICK_MS;
@@ -15,7 +15,7 @@ pub(super) fn announced(body: &[u8]) -> Option<Level> {
     body.first_chunk().map(|level| Level(u16::from_le_bytes(*level)))
 }
 
-impl Guest {
+impl RemoteRequester {
     /// Sends the level in force in a pong. Older programs ignore its body.
     pub(super) fn announce(&mut self, level: Level) {
         if level > Level(0) {
@@ -29,10 +29,10 @@ impl Links {
     pub fn announce_level(&mut self, level: Level) {
         if level > self.announced {
             self.announced = level;
-            self.guests
+            self.remote_requesters
                 .iter_mut()
-                .filter(|guest| guest.from.is_some())
-                .for_each(|guest| guest.announce(level));
+                .filter(|remote_requester| remote_requester.from.is_some())
+                .for_each(|remote_requester| remote_requester.announce(level));
         }
     }
 
@@ -49,7 +49,7 @@ impl Links {
     pub fn linked_nodes(&self) -> Vec<u64> {
         let up = self.peers.iter().filter(|peer| matches!(peer.state, State::Up(..)));
         let mut reached =
-            Vec::from_iter(up.filter_map(|peer| Some(peer.card.as_ref()?.node)).chain([self.own.node]));
+            Vec::from_iter(up.filter_map(|peer| Some(peer.handshake.as_ref()?.node)).chain([self.own.node]));
         tiny_sort::unstable::sort(&mut reached);
         reached
     }
@@ -83,23 +83,26 @@ impl Links {
         let State::Up(stream, ..) = &peer.state else { return None };
         let is_fresh =
             now <= stream.heard_at.plus_millis(2 * HEARTBEAT_MS) || planted::is("level-of-a-silent-node");
-        peer.card.as_ref().filter(|_| is_fresh).map(|card| Level(card.level))
+        peer.handshake.as_ref().filter(|_| is_fresh).map(|handshake| Level(handshake.level))
     }
 
     /// Whether no member is known to lack a level.
     pub(crate) fn may_all_have(&self, level: Level) -> bool {
-        self.cards().flatten().chain([&self.own]).all(|card| card.level >= level.0)
+        self.handshakes().flatten().chain([&self.own]).all(|handshake| handshake.level >= level.0)
     }
 
     /// Ends the connections of a node that came back with an older program while a level came in force. The next greeting tells why.
     pub(super) fn leave_who_lacks_the_level(&mut self) {
         for peer in &mut self.peers {
-            let Some(card) = peer.card.as_ref().filter(|card| self.own.lack_of_level(card).is_some()) else {
+            let Some(handshake) =
+                peer.handshake.as_ref().filter(|handshake| self.own.lack_of_level(handshake).is_some())
+            else {
                 continue;
             };
-            let its =
-                self.guests.iter_mut().filter(|guest| guest.from.is_some_and(|(node, _)| node == card.node));
-            its.for_each(|guest| guest.stream.is_over = true);
+            let its = self.remote_requesters.iter_mut().filter(|remote_requester| {
+                remote_requester.from.is_some_and(|(node, _)| node == handshake.node)
+            });
+            its.for_each(|remote_requester| remote_requester.stream.is_over = true);
             if let State::Up(stream, ..) = &mut peer.state {
                 stream.is_over = true;
             }

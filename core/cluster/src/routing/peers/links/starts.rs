@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use pinion_protocol::card::PROTOCOL_OF_PROGRESS;
-use pinion_shard::register::Register;
+use pinion_protocol::handshake::PROTOCOL_OF_PROGRESS;
+use pinion_shard::cluster_view::ClusterView;
 use pinion_state::{CoreId, NodeId};
 
 use super::greeting::Extras;
@@ -17,7 +17,7 @@ pub(super) type Start = (u64, u64);
 
 /// A core's access to the starts that its node knows.
 #[derive(Debug, Default)]
-pub(super) struct Starts(pub Option<Arc<Register>>);
+pub(super) struct Starts(pub Option<Arc<ClusterView>>);
 
 impl Starts {
     pub fn may_connect(&self) -> bool {
@@ -53,12 +53,14 @@ impl Starts {
 
     /// Adds the progress of `core` to the link to `peer`, if it has changed and the peer understands it.
     pub fn report_progress(&self, core: u16, peer: &mut Peer) {
-        let Peer { state: State::Up(stream, _), card: Some(card), reported_blocks, .. } = peer else {
+        let Peer { state: State::Up(stream, _), handshake: Some(handshake), reported_blocks, .. } = peer
+        else {
             return;
         };
-        let Some((register, (number, id))) = self.0.as_ref().zip(self.current()) else { return };
-        let blocks = register.starts.stable(CoreId(core));
-        if card.protocol >= PROTOCOL_OF_PROGRESS && std::mem::replace(reported_blocks, blocks) != blocks {
+        let Some((cluster_view, (number, id))) = self.0.as_ref().zip(self.current()) else { return };
+        let blocks = cluster_view.starts.stable(CoreId(core));
+        if handshake.protocol >= PROTOCOL_OF_PROGRESS && std::mem::replace(reported_blocks, blocks) != blocks
+        {
             let body = [number, id, blocks].map(u64::to_le_bytes);
             packet::put(&mut stream.out, Kind::Progress, |out| out.extend(body.as_flattened()));
         }
@@ -67,17 +69,17 @@ impl Starts {
     /// Fails if a welcome names a start or progress that the node `own` lacks.
     pub fn verify(&self, own: u64, peer: u64, welcome: &[u8]) -> Result<(), String> {
         let Extras { start, progress, .. } = Extras::read(welcome);
-        if let Some((register, start)) = self.0.as_ref().zip(start) {
-            register.starts.verify(NodeId(own), NodeId(peer), start, &progress);
+        if let Some((cluster_view, start)) = self.0.as_ref().zip(start) {
+            cluster_view.starts.verify(NodeId(own), NodeId(peer), start, &progress);
         }
         self.may_connect().then_some(()).ok_or_else(|| "this node is stopping".to_owned())
     }
 }
 
 impl Links {
-    /// Makes the handshakes check the starts that `register` knows.
+    /// Makes the handshakes check the starts that `cluster_view` knows.
     #[doc(hidden)]
-    pub fn check_starts(&mut self, register: Option<Arc<Register>>) {
-        self.starts = Starts(register);
+    pub fn check_starts(&mut self, cluster_view: Option<Arc<ClusterView>>) {
+        self.starts = Starts(cluster_view);
     }
 }

@@ -1,22 +1,22 @@
-#[path = "../../../../../protocol/src/card/testing.rs"]
+#[path = "../../../../../protocol/src/handshake/testing.rs"]
 mod testing;
 
-use pinion_protocol::card::{PROTOCOL, PROTOCOL_MIN};
+use pinion_protocol::handshake::{PROTOCOL, PROTOCOL_MIN};
 use pinion_protocol::packet::Packets;
 use pinion_runtime::Action;
-pub(super) use testing::card;
+pub(super) use testing::handshake;
 
 use super::*;
-use crate::routing::peers::guest;
+use crate::routing::peers::remote_requester;
 
 /// Bytes that each of the two other nodes may leave untaken.
 const SHARE: usize = 10_000;
 
 /// Node 1, connected to nodes 2 and 3. The connection to each has its number.
 fn connected() -> Links {
-    let mut links = Links::new(card(1), &[card(2).address, card(3).address], 2 * SHARE);
+    let mut links = Links::new(handshake(1), &[handshake(2).address, handshake(3).address], 2 * SHARE);
     for (peer, node) in links.peers.iter_mut().zip([2, 3]) {
-        peer.card = Some(card(node.into()));
+        peer.handshake = Some(handshake(node.into()));
         peer.state = State::Up(Stream::new(ConnId { slot: node, generation: 0 }, Mono(0)), Mono(0));
     }
     links
@@ -51,9 +51,10 @@ fn a_heartbeat_is_not_behind_bulk() {
 /// The bodies that a node with this version of the protocol receives, in their order, when a heartbeat follows a long entry, a request and a
 /// short entry by a turn.
 fn behind_a_long_entry(protocol: u32, long: &[u8]) -> Vec<Bytes> {
-    let (mut links, mut outbox) = (Links::new(card(1), &[card(2).address], 2 * long.len()), Outbox::new());
+    let (mut links, mut outbox) =
+        (Links::new(handshake(1), &[handshake(2).address], 2 * long.len()), Outbox::new());
     links.peers[0].state = State::Greeting(Stream::new(ConnId { slot: 2, generation: 0 }, Mono(0)));
-    let welcome = Card { protocol, ..card(2) }.to_bytes().into();
+    let welcome = Handshake { protocol, ..handshake(2) }.to_bytes().into();
     links.peer_says(0, Kind::Welcome, welcome, Mono(0), &mut Vec::new()).expect("it is a member");
     links.frame(NodeId(2), Urgency::Append, long);
     assert!(links.requests(0, 1, |out| out.push(b'r')));
@@ -139,11 +140,11 @@ fn a_member_speaks_in_its_own_name_only() {
     {
         let (mut links, mut outbox, mut news) = (connected(), Outbox::new(), Vec::new());
         let stream = Stream::new(ConnId { slot: 9, generation: 0 }, Mono(0));
-        links.guests.push(Guest {
+        links.remote_requesters.push(RemoteRequester {
             start: None,
             bus: BusUse::None,
             stream,
-            name: guest(CoreId(0), 1),
+            name: remote_requester(CoreId(0), 1),
             from: Some((2, 0)),
             answered_at: Mono(0),
         });
@@ -151,12 +152,12 @@ fn a_member_speaks_in_its_own_name_only() {
         for frame in [pulse(2), frame, pulse(2)] {
             packet::put(&mut bytes, Kind::Frame, |out| out.extend(frame));
         }
-        links.received(Whose::Guest(0), &bytes, Mono(0), &mut outbox, &mut news);
+        links.received(Whose::RemoteRequester(0), &bytes, Mono(0), &mut outbox, &mut news);
         assert!(
             matches!(&news[..], [News::Frame(_, bytes), News::Left(_)] if *bytes == pulse(2)),
             "{news:?}"
         );
-        assert!(links.guests.is_empty());
+        assert!(links.remote_requesters.is_empty());
         let told = links.take_told().concat();
         assert!(told.starts_with("node 000000000002") && told.contains(why), "{told}");
     }
@@ -165,11 +166,11 @@ fn a_member_speaks_in_its_own_name_only() {
 /// Who sends one entry for longer than a silence may last hears something meanwhile.
 #[test]
 fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
-    let (mut links, mut outbox, mut news) = (Links::new(card(1), &[], SHARE), Outbox::new(), Vec::new());
+    let (mut links, mut outbox, mut news) = (Links::new(handshake(1), &[], SHARE), Outbox::new(), Vec::new());
     let stream = Stream::new(ConnId { slot: 9, generation: 0 }, Mono(0));
-    links.guests.push(Guest {
+    links.remote_requesters.push(RemoteRequester {
         stream,
-        name: guest(CoreId(0), 1),
+        name: remote_requester(CoreId(0), 1),
         from: Some((2, 0)),
         answered_at: Mono(0),
         start: None,
@@ -180,7 +181,7 @@ fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
     let mut told_at = Mono(0);
     for (looks, piece) in (1..100).zip(bytes.chunks(100)) {
         let now = Mono(0).plus_millis(looks * LOOK_MS);
-        links.received(Whose::Guest(0), piece, now, &mut outbox, &mut news);
+        links.received(Whose::RemoteRequester(0), piece, now, &mut outbox, &mut news);
         links.look(now, &mut outbox, &mut news);
         links.flush(&mut outbox);
         if outbox.drain().any(|action| matches!(action, Action::Send(..))) {
@@ -193,13 +194,13 @@ fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
 /// Else a founder that was interrupted, and goes on with an older program, would take the cluster without its placement.
 #[test]
 fn who_would_not_understand_a_card_is_not_shown_it() {
-    let own = card(1).placing(&[pinion_state::placement::VoterSet(0b111)]);
+    let own = handshake(1).placing(&[pinion_state::placement::VoterSet(0b111)]);
     let (mut links, mut outbox, mut hello) = (Links::new(own, &[], SHARE), Outbox::new(), Vec::new());
     links.come(ConnId { slot: 9, generation: 0 }, Mono(0), &mut outbox);
     packet::put(&mut hello, Kind::Hello, |out| {
-        out.extend(Card { cluster: None, protocol: 4, ..card(2) }.to_bytes())
+        out.extend(Handshake { cluster: None, protocol: 4, ..handshake(2) }.to_bytes())
     });
-    links.received(Whose::Guest(0), &hello, Mono(0), &mut outbox, &mut Vec::new());
+    links.received(Whose::RemoteRequester(0), &hello, Mono(0), &mut outbox, &mut Vec::new());
     assert!(matches!(outbox.drain().next(), Some(Action::Send(_, bytes)) if bytes[8] == Kind::Refusal as u8));
 }
 
@@ -208,20 +209,28 @@ fn a_hello_for_another_endpoint_is_refused_and_replaces_no_link() {
     for (from, why) in
         [(2, "node 10.0.0.1:7400 answers there"), (1, "that address leads to this node itself")]
     {
-        let (mut links, mut outbox) = (Links::new(card(1), &[], SHARE), Outbox::new());
-        let mut greet = |slot, card: Card| {
+        let (mut links, mut outbox) = (Links::new(handshake(1), &[], SHARE), Outbox::new());
+        let mut greet = |slot, handshake: Handshake| {
             let mut hello = Vec::new();
-            packet::put(&mut hello, Kind::Hello, |out| out.extend(card.to_bytes()));
+            packet::put(&mut hello, Kind::Hello, |out| out.extend(handshake.to_bytes()));
             links.come(ConnId { slot, generation: 0 }, Mono(0), &mut outbox);
-            links.received(Whose::Guest(slot as usize), &hello, Mono(0), &mut outbox, &mut Vec::new());
+            links.received(
+                Whose::RemoteRequester(slot as usize),
+                &hello,
+                Mono(0),
+                &mut outbox,
+                &mut Vec::new(),
+            );
         };
         // A node of the previous release does not say what it dialed.
-        greet(0, card(2));
-        greet(1, Card { dialed: Some("db3:7400".parse().unwrap()), ..card(from) });
+        greet(0, handshake(2));
+        greet(1, Handshake { dialed: Some("db3:7400".parse().unwrap()), ..handshake(from) });
         assert!(
             matches!(outbox.drain().next(), Some(Action::Send(_, bytes)) if bytes.ends_with(why.as_bytes()))
         );
-        assert!(matches!(&links.guests[..], [first] if first.from == Some((2, 0)) && !first.stream.is_over));
+        assert!(
+            matches!(&links.remote_requesters[..], [first] if first.from == Some((2, 0)) && !first.stream.is_over)
+        );
     }
 }
 
@@ -234,21 +243,30 @@ fn a_member_that_was_never_reached_is_looked_up() {
     let [ids] = &bodies(&mut outbox)[..] else { panic!("one ping leaves") };
     let mut asked = connected();
     asked.come(ConnId { slot: 9, generation: 0 }, Mono(0), &mut outbox);
-    asked.guests[0].from = Some((2, 0));
-    asked.guest_says(0, Kind::Ping, ids.clone(), &mut outbox, &mut news).expect("it is sound");
+    asked.remote_requesters[0].from = Some((2, 0));
+    asked.remote_requester_says(0, Kind::Ping, ids.clone(), &mut outbox, &mut news).expect("it is sound");
     asked.flush(&mut outbox);
     let answer = bodies(&mut outbox).remove(0);
     asking.peer_says(0, Kind::Endpoints, answer, Mono(0), &mut news).expect("it is sound");
-    assert_eq!(news, [News::Met(vec![card(3).address])]);
+    assert_eq!(news, [News::Met(vec![handshake(3).address])]);
     asked.look_up_members(Mono(0));
     assert_eq!(sent(&mut asked), [], "it has reached all members");
 }
 
 #[test]
-fn a_core_takes_more_guests_as_its_cluster_grows() {
+fn a_core_takes_more_remote_requesters_as_its_cluster_grows() {
     for (members, expected) in [(7, 250), (1_024, 1_100)] {
-        let mut links = Links::new(Card { members: (1..=members).collect(), ..card(1) }, &[], SHARE);
+        let mut links =
+            Links::new(Handshake { members: (1..=members).collect(), ..handshake(1) }, &[], SHARE);
         (0..1_100).for_each(|slot| links.come(ConnId { slot, generation: 0 }, Mono(0), &mut Outbox::new()));
-        assert_eq!(links.guests.iter().map(|guest| guest.name).collect::<BTreeSet<_>>().len(), expected);
+        assert_eq!(
+            links
+                .remote_requesters
+                .iter()
+                .map(|remote_requester| remote_requester.name)
+                .collect::<BTreeSet<_>>()
+                .len(),
+            expected
+        );
     }
 }

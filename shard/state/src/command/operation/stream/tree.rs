@@ -217,15 +217,15 @@ impl Tree {
     pub async fn seek(&mut self, tx: &mut Tx, seek: Seek, key: &[u8]) -> Done<Option<(&[u8], &[u8])>> {
         self.descend(tx, key).await?;
         let (leaf, is_forward) = (&*self.lowest(), matches!(seek, Seek::AtOrAfter | Seek::After));
-        let boundary = match leaf.search(key) {
+        let flush_point = match leaf.search(key) {
             Ok(item) if matches!(seek, Seek::After | Seek::AtOrBefore) => item.span.end,
             Ok(item) => item.span.start,
             Err(offset) => offset,
         };
         let mut found = if is_forward {
-            (boundary < leaf.items.len()).then_some(boundary)
+            (flush_point < leaf.items.len()).then_some(flush_point)
         } else {
-            leaf.before(boundary)
+            leaf.before(flush_point)
         };
         // Climb to the first page that has a neighboring child, and descend along that child's near edge.
         let mut depth = self.path.len() - 1;

@@ -1,0 +1,400 @@
+//! Collects the requests that one turn sends to one core or node.
+//!
+//! A departure holds independent reads first, then the write batches. A read that must observe a
+//! write of the same turn is stored after the batch of that write.
+
+use pinion_state::operation::Operation;
+use pinion_state::{BatchBuf, BatchBuilder, Command, CoreId, Keyspace, NodeId, Origin, Read};
+use pinion_wal::GroupId;
+use rustc_hash::FxHashMap;
+
+use super::flight::{Flights, Recipient};
+use super::message::{self, ReadAfter};
+
+/// A batch is closed, and another one begun, when it has grown to so many bytes.
+pub const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
+
+/// The initial capacity of a batch: its header and about 2 short writes.
+const BATCH_BYTES_FIRST: usize = 512;
+/// The first batches of a departure are searched one by one.
+const SEARCHED_BATCHES: usize = 8;
+/// Positions of earlier turns are dropped above this number. Groups come and go.
+const POSITIONS_MAX: usize = 1 << 15;
+
+/// The caller's earlier writes that a read must observe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum After {
+    /// Nothing.
+    Nothing,
+    /// A write of an earlier turn is not answered.
+    Earlier,
+    /// The first `position` commands of the batch that flies as `flight`, written in this turn.
+    Batch {
+        /// The flight of the batch.
+        flight: u32,
+        /// How many of its commands.
+        position: u32,
+    },
+}
+
+/// A group, with the epoch in which the sender knows it. In epoch 0 it checks only that it owns the keys.
+pub type Target = (GroupId, u64);
+
+/// A batch in the making.
+pub struct OpenBatch {
+    /// Its group.
+    pub group: GroupId,
+    /// Its flight.
+    pub flight: u32,
+    /// Its commands.
+    pub builder: BatchBuilder,
+    /// Reads that wait for some of its commands, as items of a message.
+    pub after: Vec<u8>,
+    /// Takes the place of `builder` once the batch takes no more commands.
+    pub(super) finished: Option<BatchBuf>,
+}
+
+impl OpenBatch {
+    /// Takes the batch out, with replies addressed to `core` of `node`.
+    pub(super) fn finish(&mut self, node: NodeId, core: CoreId) -> BatchBuf {
+        self.finished.take().unwrap_or_else(|| self.builder.take(Origin { node, core, slot: self.flight }))
+    }
+
+    /// Registers the recipient of the reply to command `index`.
+    #[inline]
+    fn join<W: Recipient>(&self, index: u32, waiter: W, flights: &mut Flights<W>) -> Written {
+        let joined = flights.join(self.flight, waiter);
+        assert_eq!(joined, index, "a batch's commands and its waiters are numbered alike");
+        Written { flight: self.flight, position: index + 1 }
+    }
+}
+
+/// Everything that one turn sends to one owner core.
+#[derive(Default)]
+pub struct OutboundBuffer {
+    /// Reads that wait for no batch of this turn, as items of a message.
+    pub reads: Vec<u8>,
+    /// The flight of all reads of this departure.
+    pub read_flight: Option<u32>,
+    /// Batches in the order in which they were begun.
+    pub batches: Vec<OpenBatch>,
+    /// Where the last batch of each group was, once there are more than [`SEARCHED_BATCHES`]. It is not cleared with
+    /// `batches`, so a position counts only if that batch has the group.
+    positions: FxHashMap<GroupId, usize>,
+    /// Blocking requests and their recalls, as items of a message. They follow the batches.
+    pub(super) parking: Vec<u8>,
+    /// The flights of those requests.
+    pub(super) parked_flights: Vec<u32>,
+}
+
+/// Where a write went.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The flight of its batch.
+    pub flight: u32,
+    /// How many commands the batch had with it.
+    pub position: u32,
+}
+
+/// Buffers that one turn filled and the next one fills again.
+#[derive(Default)]
+pub struct Spare {
+    items: Vec<Vec<u8>>,
+    /// The sum of their capacities.
+    bytes: usize,
+}
+
+/// The capacity of all buffers that are kept for later turns. A turn may need a small one for each group.
+const SPARE_BYTES_MAX: usize = 4 << 20;
+/// A larger buffer is freed.
+const SPARE_BUFFER_BYTES_MAX: usize = 64 << 10;
+
+impl Spare {
+    /// An empty buffer.
+    pub fn take(&mut self) -> Vec<u8> {
+        let buffer = self.items.pop().unwrap_or_default();
+        self.bytes -= buffer.capacity();
+        buffer
+    }
+
+    /// Gives a buffer back.
+    pub fn give(&mut self, mut buffer: Vec<u8>) {
+        let worth = (1..=SPARE_BUFFER_BYTES_MAX).contains(&buffer.capacity());
+        if worth && self.bytes + buffer.capacity() <= SPARE_BYTES_MAX {
+            self.bytes += buffer.capacity();
+            buffer.clear();
+            self.items.push(buffer);
+        }
+    }
+}
+
+impl OutboundBuffer {
+    /// Whether there is nothing to send.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.read_flight.is_none() && self.batches.is_empty() && self.parking.is_empty()
+    }
+
+    /// Adds a write for `waiter`.
+    pub fn push_write<W: Recipient>(
+        &mut self,
+        target: (Target, Keyspace),
+        command: &Command<'_>,
+        argument_bytes: usize,
+        waiter: W,
+        flights: &mut Flights<W>,
+        spare: &mut Spare,
+    ) -> Written {
+        let batch =
+            self.open_batch(target, |builder| builder.has_room(argument_bytes), waiter, flights, spare);
+        let index = batch.builder.push(command);
+        batch.join(index, waiter, flights)
+    }
+
+    /// Adds an operation that writes, for `waiter`.
+    pub fn push_operation<W: Recipient>(
+        &mut self,
+        target: (Target, Keyspace),
+        operation: Operation<'_>,
+        waiter: W,
+        flights: &mut Flights<W>,
+        spare: &mut Spare,
+    ) -> Written {
+        // A leader accepts or refuses each record of a transaction by itself.
+        let fits = |builder: &BatchBuilder| {
+            builder.takes_operations()
+                && builder.has_room(operation.bytes().len())
+                && !operation.is_transaction_message()
+        };
+        let batch = self.open_batch(target, fits, waiter, flights, spare);
+        let index = batch.builder.push_operation(operation);
+        batch.join(index, waiter, flights)
+    }
+
+    /// Adds a batch that takes no more commands. Its recipients wait in `flight`.
+    pub(super) fn push_finished(&mut self, group: GroupId, flight: u32, batch: BatchBuf) {
+        let (builder, after) = (BatchBuilder::reuse(Vec::new()), Vec::new());
+        self.push_batch(OpenBatch { group, flight, builder, after, finished: Some(batch) });
+    }
+
+    /// Returns its position.
+    fn push_batch(&mut self, batch: OpenBatch) -> usize {
+        let position = self.batches.len();
+        if position == SEARCHED_BATCHES && self.positions.len() > POSITIONS_MAX {
+            self.positions.clear();
+        }
+        if position >= SEARCHED_BATCHES {
+            self.positions.insert(batch.group, position);
+        }
+        self.batches.push(batch);
+        position
+    }
+
+    /// Removes the batches for which `keeps` returns false.
+    pub(super) fn retain_batches(&mut self, keeps: impl FnMut(&mut OpenBatch) -> bool) {
+        self.batches.retain_mut(keeps);
+        let later = self.batches.iter().enumerate().skip(SEARCHED_BATCHES);
+        self.positions.extend(later.map(|(position, batch)| (batch.group, position)));
+    }
+
+    /// The position of the last batch of a group.
+    #[inline]
+    fn last_batch(&self, group: GroupId) -> Option<usize> {
+        let has_group = |batch: &OpenBatch| batch.group == group;
+        if self.batches.len() > SEARCHED_BATCHES
+            && let Some(&position) = self.positions.get(&group)
+            && self.batches.get(position).is_some_and(has_group)
+        {
+            return Some(position);
+        }
+        self.batches[..self.batches.len().min(SEARCHED_BATCHES)].iter().rposition(has_group)
+    }
+
+    /// Returns the group's last batch if it has the keyspace and the next write `fits`, or else a new batch.
+    #[inline]
+    fn open_batch<W: Recipient>(
+        &mut self,
+        ((group, epoch), keyspace): (Target, Keyspace),
+        fits: impl Fn(&BatchBuilder) -> bool,
+        waiter: W,
+        flights: &mut Flights<W>,
+        spare: &mut Spare,
+    ) -> &mut OpenBatch {
+        let open = self.last_batch(group);
+        let fits = |OpenBatch { builder, finished, .. }: &OpenBatch| {
+            finished.is_none()
+                && builder.keyspace() == keyspace
+                && builder.len() < BATCH_BYTES_SOFT_MAX
+                && fits(builder)
+        };
+        let place = open.filter(|&place| fits(&self.batches[place])).unwrap_or_else(|| {
+            let flight = flights.start(Some(group));
+            if let Some(retries) = flights.retries_mut().filter(|_| waiter.is_retried()) {
+                retries.open_batch(group, flight);
+            }
+            let mut buffer = spare.take();
+            if buffer.capacity() == 0 {
+                buffer = Vec::with_capacity(BATCH_BYTES_FIRST);
+            }
+            let builder = BatchBuilder::reuse(buffer).in_keyspace(keyspace).in_epoch(epoch);
+            self.push_batch(OpenBatch { group, flight, builder, after: spare.take(), finished: None })
+        });
+        &mut self.batches[place]
+    }
+
+    /// Adds a read for `waiter`. Returns its flight and its index there.
+    pub fn push_read<W: Recipient>(
+        &mut self,
+        target: Target,
+        read: &Read<'_>,
+        after: After,
+        waiter: W,
+        flights: &mut Flights<W>,
+    ) -> (u32, u32) {
+        let flight = *self.read_flight.get_or_insert_with(|| flights.start(None));
+        let index = flights.join(flight, waiter);
+        let (items, after) = match after {
+            After::Nothing => (&mut self.reads, ReadAfter::Nothing),
+            After::Earlier => (&mut self.reads, ReadAfter::Proposed),
+            After::Batch { flight, position } => {
+                let is_it = |at: &usize| self.batches[*at].flight == flight;
+                let at =
+                    self.last_batch(target.0).filter(is_it).or_else(|| (0..self.batches.len()).find(is_it));
+                let batch =
+                    &mut self.batches[at.expect("a write of this turn stands in a batch of this turn")];
+                (&mut batch.after, ReadAfter::Batch(position))
+            }
+        };
+        message::put_read_in_epoch(items, target, (flight, index), after, read);
+        (flight, index)
+    }
+
+    /// The flights of this departure.
+    pub fn flights(&self) -> impl Iterator<Item = u32> + '_ {
+        let batches = self.batches.iter().map(|batch| batch.flight);
+        self.read_flight.into_iter().chain(batches).chain(self.parked_flights.iter().copied())
+    }
+
+    /// Writes everything as one message of requests and empties this.
+    pub fn into_message(&mut self, out: &mut Vec<u8>, node: NodeId, core: CoreId, spare: &mut Spare) {
+        message::begin_requests(out);
+        self.into_items(out, node, core, spare);
+    }
+
+    /// The same as items alone.
+    pub fn into_items(&mut self, out: &mut Vec<u8>, node: NodeId, core: CoreId, spare: &mut Spare) {
+        out.extend_from_slice(&self.reads);
+        self.reads.clear();
+        self.read_flight = None;
+        for mut batch in self.batches.drain(..) {
+            let bytes = batch.finish(node, core);
+            message::put_batch(out, batch.group, bytes.as_bytes());
+            out.extend_from_slice(&batch.after);
+            spare.give(bytes.into_bytes());
+            spare.give(batch.after);
+        }
+        out.extend(std::mem::take(&mut self.parking));
+        self.parked_flights.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pinion_state::{Batch, Expire, Key, REDIS_KEYSPACE, SetWhen};
+
+    use super::*;
+    use crate::exchange::message::{Item, Message};
+
+    #[test]
+    fn spare_buffers_are_bounded_by_their_capacity() {
+        let mut spare = Spare::default();
+        for (bytes, kept) in [(SPARE_BUFFER_BYTES_MAX, 64), (BATCH_BYTES_FIRST, 300)] {
+            (0..300).for_each(|_| spare.give(Vec::with_capacity(bytes)));
+            assert_eq!((0..300).filter(|_| spare.take().capacity() > 0).count(), kept);
+        }
+    }
+
+    #[test]
+    fn writes_join_the_last_batch_of_their_group_among_many() {
+        let (mut outbound_buffer, mut flights, mut spare) =
+            (OutboundBuffer::default(), Flights::default(), Spare::default());
+        let set = Command::Set {
+            key: Key::new(b"k"),
+            value: b"v",
+            when: SetWhen::Always,
+            expire: Expire::Clear,
+            get: false,
+        };
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..50 {
+            let mut last = std::collections::BTreeMap::new();
+            for _ in 0..rng.usize(..100) {
+                // Another database needs another batch.
+                let (group, database) = (GroupId(rng.u32(16..46)), rng.u8(..8) / 7);
+                let target = ((group, 1), Keyspace::of_database(database));
+                let flight =
+                    outbound_buffer.push_write(target, &set, 2, 0_u32, &mut flights, &mut spare).flight;
+                let before = last.insert(group, (database, flight));
+                assert_eq!(
+                    before.is_some_and(|it| it.0 == database),
+                    before.is_some_and(|it| it.1 == flight)
+                );
+                assert_eq!(
+                    outbound_buffer.batches.iter().rfind(|it| it.group == group).map(|it| it.flight),
+                    Some(flight)
+                );
+                if rng.u8(..10) == 0 {
+                    outbound_buffer.retain_batches(|batch| batch.group != group);
+                    last.remove(&group);
+                }
+            }
+            outbound_buffer.into_message(&mut Vec::new(), NodeId(1), CoreId(0), &mut spare);
+        }
+    }
+
+    #[test]
+    fn a_read_stands_behind_the_batch_it_waits_for() {
+        let (mut outbound_buffer, mut flights, mut spare) =
+            (OutboundBuffer::default(), Flights::default(), Spare::default());
+        let (group, key) = ((GroupId(16), 1), Key::new(b"k"));
+        let set =
+            |value| Command::Set { key, value, when: SetWhen::Always, expire: Expire::Clear, get: false };
+        let get = Read::Get { key };
+        let first = outbound_buffer.push_write(
+            (group, REDIS_KEYSPACE),
+            &set(b"1"),
+            2,
+            0_u32,
+            &mut flights,
+            &mut spare,
+        );
+        let after = After::Batch { flight: first.flight, position: first.position };
+        outbound_buffer.push_read(group, &get, after, 1_u32, &mut flights);
+        let second = outbound_buffer.push_write(
+            (group, REDIS_KEYSPACE),
+            &set(b"2"),
+            2,
+            2_u32,
+            &mut flights,
+            &mut spare,
+        );
+        assert_eq!((second.flight, second.position), (first.flight, 2));
+        outbound_buffer.push_read(group, &get, After::Earlier, 3_u32, &mut flights);
+        assert_eq!(outbound_buffer.flights().count(), 2);
+
+        let mut bytes = Vec::new();
+        outbound_buffer.into_message(&mut bytes, NodeId(1), CoreId(0), &mut spare);
+        let Message::Requests(items) = Message::open(&bytes) else { panic!("not requests") };
+        let order: Vec<_> = items
+            .map(|item| match item {
+                Item::Read { after, index, .. } => format!("{after:?} {index}"),
+                Item::Batch { bytes, .. } => {
+                    format!("{}", Batch::split(bytes).expect("it was just encoded").0.header.count)
+                }
+                other => panic!("{other:?} is no request"),
+            })
+            .collect();
+        assert_eq!(order, ["Proposed 1", "2", "Batch(1) 0"]);
+        assert!(outbound_buffer.is_empty());
+    }
+}
