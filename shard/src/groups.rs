@@ -478,6 +478,12 @@ impl Groups {
         self.env.core
     }
 
+    /// Spawns tasks on this core.
+    #[must_use]
+    pub const fn spawner(&self) -> &pinion_io::task::Spawner {
+        &self.env.spawner
+    }
+
     /// The timestamp word of the node.
     #[must_use]
     pub fn allocator(&self) -> &TimestampAllocator {

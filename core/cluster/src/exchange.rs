@@ -49,7 +49,6 @@ use pinion_wal::GroupId;
 pub use responder::Responder;
 
 use crate::routing::Cluster;
-use crate::routing::owner::Owner;
 use crate::routing::peers::Neighbours;
 use crate::routing::peers::links::BusPeer;
 use crate::routing::route::{Route, argument_bytes};
@@ -298,16 +297,16 @@ impl Exchange {
 }
 
 /// The exchange together with the parts that it borrows.
-pub struct Context<'a, O, C> {
+pub struct Context<'a, C> {
     pub state: &'a mut Exchange,
     /// The groups of this core.
-    pub owner: &'a mut O,
+    pub owner: &'a mut Groups,
     pub cluster: &'a mut Cluster,
     pub clock: &'a TurnClock,
     pub collector: &'a mut C,
 }
 
-impl<O: Owner, C: Collector> Context<'_, O, C> {
+impl<C: Collector> Context<'_, C> {
     /// Sends the queued operations to other cores and nodes. `parsed` is the tick count at which
     /// the caller finished queuing. [`Context::execute_own`] executes those for this core.
     pub fn send(&mut self, parsed: u64, outbox: &mut Outbox) {

@@ -3,7 +3,6 @@
 //! | module | job |
 //! |---|---|
 //! | `route` | maps a slot to its group and to the core that hosts the group |
-//! | `owner` | the interface to the Raft groups on this core |
 //! | `peers` | connections between nodes |
 //! | `peering` | one core's links and its view of the group leaders |
 //! | `membership` | adds and removes nodes |
@@ -16,7 +15,6 @@ mod health;
 pub mod maps;
 mod membership;
 pub mod objects;
-pub mod owner;
 pub(crate) mod peering;
 pub mod peers;
 pub mod route;

@@ -23,7 +23,7 @@ const USERS_AWAITED_MS: u64 = 2_000;
 
 /// A core whose clients come when its groups serve.
 pub(crate) struct Served {
-    core: Core<Groups>,
+    core: Core,
     /// How many groups were told to have halted.
     told: usize,
     /// What clients went through that was told.
@@ -46,7 +46,7 @@ pub(crate) struct Served {
 impl Served {
     /// Logs the groups that refuse to serve. `healthy_cores` counts this core once all its groups serve without damage.
     pub fn new(
-        core: Core<Groups>,
+        core: Core,
         reporter: Option<Reporter>,
         is_new: bool,
         healthy_cores: Arc<AtomicUsize>,

@@ -496,7 +496,7 @@ impl Node {
             advertising.cluster = self.layout.cluster;
         }
         let reporter = self.board.clone().map(|board| Reporter::new(board, usize::from(core.0)));
-        let core = Core::over(Rc::new(settings), groups, tasks, ticks).timing_syncs(times);
+        let core = Core::new(Rc::new(settings), groups, tasks, ticks).timing_syncs(times);
         Ok(Served::new(core, reporter, self.is_new, self.healthy_cores.clone()))
     }
 }

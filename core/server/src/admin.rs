@@ -42,7 +42,6 @@ use listing::Listing;
 use pinion_cluster::exchange::Exchange;
 use pinion_cluster::exchange::message::Subject;
 use pinion_cluster::routing::Cluster;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::Access;
 use pinion_config::Live;
 use pinion_mesh::blocking_job::BlockingJob;
@@ -79,7 +78,7 @@ pub struct Admin {
 }
 
 /// The admin state together with the parts that the handlers inspect and change.
-pub struct Context<'a, O> {
+pub struct Context<'a> {
     pub state: &'a mut Admin,
     pub settings: &'a Settings,
     pub live: &'a mut Seen<Live>,
@@ -87,14 +86,14 @@ pub struct Context<'a, O> {
     pub access: &'a mut Access,
     pub account: &'a mut Account,
     pub observer: &'a mut Observer,
-    pub owner: &'a mut O,
+    pub owner: &'a mut Groups,
     pub cluster: &'a mut Cluster,
     pub exchange: &'a mut Exchange,
     pub connections: &'a mut Connections,
     pub bus: &'a mut Bus,
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     /// Applies changed settings to every part. Runs at the start of a turn and after CONFIG SET.
     pub fn refresh_settings(&mut self) {
         if self.live.look() {
@@ -104,11 +103,11 @@ impl<O: Owner> Context<'_, O> {
             configure_groups(self.owner, self.live, self.settings);
         }
         if self.account.follow_maxmemory(self.live.maxmemory, self.settings.buffer_bytes) {
-            self.owner.set_memtable_bytes_max(self.account.memtable_bytes_max());
-            self.owner.set_cache_bytes_max(self.account.cache_bytes_max());
+            self.owner.engine().set_memtable_bytes_max(self.account.memtable_bytes_max());
+            self.owner.engine().cache().resize(self.account.cache_bytes_max());
         }
         self.account.out_of_space =
-            self.owner.cluster_view().is_some_and(|cluster_view| cluster_view.is_short_of_space());
+            self.owner.cluster_view().is_short_of_space();
         self.connections.follow_timeout(&self.live.clients);
     }
 
@@ -123,7 +122,7 @@ impl<O: Owner> Context<'_, O> {
 
     const fn bus(&mut self) -> pubsub::Context<'_> {
         let Self { bus, connections, cluster, live, clock, owner, .. } = self;
-        pubsub::Context { bus, connections, cluster, live, clock, history: *owner }
+        pubsub::Context { bus, connections, cluster, live, clock, groups: *owner }
     }
 
     const fn sender(&mut self) -> Sender<'_> {
@@ -132,12 +131,12 @@ impl<O: Owner> Context<'_, O> {
 }
 
 /// Passes the run-time settings to the groups of one of `cores` cores.
-pub fn configure_groups(owner: &mut impl Owner, live: &Live, settings: &Settings) {
+pub fn configure_groups(owner: &mut Groups, live: &Live, settings: &Settings) {
     // A member of a cluster sends a refused request again instead.
     owner.set_lock_wait_ms_max(if settings.neighbours.is_none() { live.request_timeout_ms } else { 0 });
     owner.discard_history();
-    owner.stream_replies();
+    owner.stream_replies_above(pinion_state::limits::WHOLE_REPLY_BYTES_MAX);
     owner.set_leading(live.is_drained, live.spreads_leaderships);
-    owner.set_disk_bytes_per_second(live.disk_bytes_per_second);
-    owner.set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(settings.cores.into()));
+    owner.engine().set_disk_bytes_per_second(live.disk_bytes_per_second);
+    owner.engine().set_scrub_bytes_per_second(live.scrub_bytes_per_second.div_ceil(settings.cores.into()));
 }

@@ -183,7 +183,7 @@ pub struct Context<'a> {
     pub cluster: &'a mut Cluster,
     pub live: &'a Seen<Live>,
     pub clock: &'a TurnClock,
-    pub history: &'a dyn load::History,
+    pub groups: &'a Groups,
 }
 
 impl Context<'_> {

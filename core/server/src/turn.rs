@@ -59,7 +59,6 @@ use pinion_cluster::coordinator::Coordinator;
 use pinion_cluster::exchange::retry::Retries;
 use pinion_cluster::exchange::{self, Exchange, message};
 use pinion_cluster::routing::Cluster;
-use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::routing::route::{Owners, Routes};
 use pinion_command::acl::{Access, Passwords};
 use pinion_config::Live;
@@ -110,7 +109,7 @@ fn seed_of(run_id: &str, core: CoreId) -> u64 {
 }
 
 /// The state of one pinned thread, as a list of its parts.
-pub struct Core<O> {
+pub struct Core {
     /// The settings that are fixed at start-up.
     settings: Rc<Settings>,
     /// The settings that can change at run time, as of this turn.
@@ -132,7 +131,7 @@ pub struct Core<O> {
     /// The count of the owner's catalog changes that the routes reflect.
     catalog_changes: u64,
     /// The Raft groups of this core.
-    owner: O,
+    owner: Groups,
     admin: Admin,
     access: Access,
     account: Account,
@@ -152,26 +151,12 @@ pub struct Core<O> {
     run_background: fn(&mut Self, &mut Outbox),
 }
 
-impl Core<Groups> {
-    /// A core over the opened groups of a node.
-    #[must_use]
-    pub fn over(settings: Rc<Settings>, groups: Groups, tasks: Tasks, ticks: Rc<dyn Ticks>) -> Self {
-        let routes = Routes::of(groups.layout());
-        groups.engine().join(&settings.compaction_pool, settings.core.0.into());
-        Self::new(settings, routes, groups, tasks, ticks)
-    }
-}
-
-impl<O: Owner> Core<O> {
+impl Core {
     /// A core over its opened groups. `tasks` are those that the groups spawn into.
     #[must_use]
-    pub fn new(
-        settings: Rc<Settings>,
-        routes: Routes,
-        mut owner: O,
-        tasks: Tasks,
-        ticks: Rc<dyn Ticks>,
-    ) -> Self {
+    pub fn new(settings: Rc<Settings>, mut owner: Groups, tasks: Tasks, ticks: Rc<dyn Ticks>) -> Self {
+        let routes = Routes::of(owner.layout());
+        owner.engine().join(&settings.compaction_pool, settings.core.0.into());
         let Settings { node, core, cores, port, value_bytes_max, protected, ref budgets, .. } = *settings;
         assert!(core.0 < cores, "core {core} of {cores}");
         let (live, neighbours) = (settings.live.seen(), settings.neighbours.as_ref());
@@ -199,7 +184,7 @@ impl<O: Owner> Core<O> {
         cluster
             .peering
             .iter_mut()
-            .for_each(|peering| peering.links.check_starts(owner.cluster_view().cloned()));
+            .for_each(|peering| peering.links.check_starts(owner.cluster_view().clone()));
         let mut this = Self {
             coordinator: Coordinator::new(link),
             arrived_bytes: 0,
@@ -250,12 +235,12 @@ impl<O: Owner> Core<O> {
 
     /// The groups, for tests and tools.
     #[must_use]
-    pub const fn owner(&self) -> &O {
+    pub const fn owner(&self) -> &Groups {
         &self.owner
     }
 
     /// The groups, for tests and tools between turns.
-    pub const fn owner_mut(&mut self) -> &mut O {
+    pub const fn owner_mut(&mut self) -> &mut Groups {
         &mut self.owner
     }
 
@@ -335,12 +320,12 @@ impl<O: Owner> Core<O> {
     }
 
     #[inline]
-    const fn exchange(&mut self) -> exchange::Context<'_, O, ReplyRouter> {
+    const fn exchange(&mut self) -> exchange::Context<'_, ReplyRouter> {
         let Self { exchange, owner, cluster, clock, connections, .. } = self;
         exchange::Context { state: exchange, owner, cluster, clock, collector: &mut connections.router }
     }
 
-    fn admin(&mut self) -> admin::Context<'_, O> {
+    fn admin(&mut self) -> admin::Context<'_> {
         let Self {
             settings,
             live,
@@ -442,7 +427,7 @@ impl<O: Owner> Core<O> {
     fn run_groups(&mut self, outbox: &mut Outbox) -> bool {
         // With peers, the level waits until all of them have it.
         if self.cluster.peering.is_none()
-            && self.owner.members().is_some_and(|members| members.level < Level::OWN)
+            && self.owner.cluster_members().level < Level::OWN
         {
             self.owner.raise_level(&|node| (node == self.settings.node).then_some(Level::OWN));
         }
@@ -472,7 +457,7 @@ impl<O: Owner> Core<O> {
             version => version > self.access.users.shared_version() || accounts.has_new_files(),
         };
         if self.settings.core == CoreId(0)
-            && self.owner.cluster_view().is_some_and(|it| is_behind(&it.accounts))
+            && is_behind(&self.owner.cluster_view().accounts)
         {
             let ticket = self.random.u64(..);
             self.admin().install_shared_users(ticket);
@@ -480,7 +465,7 @@ impl<O: Owner> Core<O> {
         let version = self.access.users.shared_version();
         if self.admin.shared_users.enforced < version && !self.connections.has_revoked_waits() {
             self.admin.shared_users.enforced = version;
-            self.owner.cluster_view().inspect(|it| it.accounts.note_enforced(self.settings.core, version));
+            self.owner.cluster_view().accounts.note_enforced(self.settings.core, version);
         }
         if self.admin.shared_users.has_pending() {
             let ticket = self.random.u64(..);
@@ -527,15 +512,16 @@ impl<O: Owner> Core<O> {
     fn follow_reservations(&mut self) {
         let Self { account, owner, connections, clock, .. } = self;
         let client_bytes = connections.follow_reservations();
-        let held = owner.held();
-        account.report_usage(held.proposal_bytes + client_bytes);
-        if let Some(bytes) = account.follow_memtables(held.memtable_bytes) {
-            owner.set_memtable_bytes_max(bytes);
+        let cache = owner.engine().cache().metrics();
+let (memtable_bytes, proposal_bytes) = (owner.engine().memtable_bytes(), owner.proposal_bytes());
+        account.report_usage(proposal_bytes + client_bytes);
+        if let Some(bytes) = account.follow_memtables(memtable_bytes) {
+            owner.engine().set_memtable_bytes_max(bytes);
         }
-        if let Some(bytes) = account.follow_cache(held.cache_bytes, held.spared_by_tib, clock.now.mono) {
-            owner.set_cache_bytes_max(bytes);
+        if let Some(bytes) = account.follow_cache(cache.used_bytes, cache.spared_by_tib, clock.now.mono) {
+            owner.engine().cache().resize(bytes);
         }
-        if let Some(bytes) = account.follow_proposals(held.proposal_bytes) {
+        if let Some(bytes) = account.follow_proposals(proposal_bytes) {
             owner.set_proposal_bytes_max(bytes);
         }
     }
@@ -601,14 +587,13 @@ impl<O: Owner> Core<O> {
             outbox.leave_background();
         }
         self.turn_micros = (self.clock.ticks.now() - from) / self.clock.ticks.per_micro();
-        self.owner.note_work(self.turn_micros);
+        self.owner.engine().note_work(self.turn_micros);
     }
 
     fn run_background(&mut self, outbox: &mut Outbox) {
         let begun = self.clock.counter();
         let most = self
-            .owner
-            .backlog()
+            .owner.engine().backlog()
             .0
             .checked_sub(1)
             .map_or(BACKGROUND_MICROS, |further| BEHIND_MICROS << further);
@@ -626,7 +611,7 @@ impl<O: Owner> Core<O> {
     }
 }
 
-impl<O: Owner> Machine for Core<O> {
+impl Machine for Core {
     fn turn(&mut self, now: Now, inbox: &mut Inbox, outbox: &mut Outbox) {
         (self.run_turn)(self, now, inbox, outbox);
     }

@@ -156,6 +156,12 @@ impl<M: Machine> SimHost<M> {
         Now { mono: self.now, wall_ms: self.world.wall_at(self.now) }
     }
 
+    /// The cycle counter of the cores.
+    #[must_use]
+    pub const fn ticks(&self) -> &SimTicks {
+        &self.ticks
+    }
+
     /// Turns so far.
     #[must_use]
     pub const fn turns(&self) -> u64 {

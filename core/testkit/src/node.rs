@@ -151,7 +151,7 @@ pub enum StartError {
 }
 
 /// A simulated node with its clients.
-pub type Node = SimHost<Core<Groups>>;
+pub type Node = SimHost<Core>;
 
 impl Node {
     /// Opens the directory on a disk: founds it when it is new, moves groups when the number of cores has changed, and
@@ -159,8 +159,16 @@ impl Node {
     ///
     /// # Errors
     /// The disk, and why not.
-    pub fn start(mut sim: SimDisk, options: &NodeOptions) -> Result<Self, Box<(SimDisk, StartError)>> {
-        match open(&mut sim, options) {
+    pub fn start(sim: SimDisk, options: &NodeOptions) -> Result<Self, Box<(SimDisk, StartError)>> {
+Self::start_adjusted(sim, options, &|_| {})
+}
+
+/// Starts with settings that `adjust` has changed.
+///
+/// # Errors
+/// Those of [`Node::start`].
+pub fn start_adjusted(mut sim: SimDisk, options: &NodeOptions, adjust: &dyn Fn(&mut Settings)) -> Result<Self, Box<(SimDisk, StartError)>> {
+match open(&mut sim, options, adjust) {
             Ok((disk, ticks, cores)) => {
                 let started = Some((disk, sim));
                 Ok(Self::new(options.seed, options.world, cores, ticks, started))
@@ -228,9 +236,9 @@ impl Node {
 const LIVE_SETTINGS: [(&str, &str); 3] =
     [("notify-keyspace-events", ""), ("timeout", "0"), ("tracking-table-max-keys", "1000000")];
 
-type Opened = (Disk, SimTicks, Vec<Core<Groups>>);
+type Opened = (Disk, SimTicks, Vec<Core>);
 
-fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> {
+fn open(sim: &mut SimDisk, options: &NodeOptions, adjust: &dyn Fn(&mut Settings)) -> Result<Opened, StartError> {
     let keys = options.key_ring.clone().map(|ring| Keys::simulated(ring, options.seed)).unwrap_or_default();
     let (disk, ticks, allocator) =
         (Disk::new().with_keys(keys.clone()), SimTicks::new(), Arc::new(TimestampAllocator::new()));
@@ -281,7 +289,8 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
         // Values are shorter here, and shall travel in parts all the same.
         Neighbours { ahead_bytes_max: 16 << 10, ..neighbours }
     });
-    let cluster_view = Arc::new(ClusterView::new(layout.first_members()));
+    adjust(&mut settings);
+let cluster_view = Arc::new(ClusterView::new(layout.first_members()));
     let mut cores = Vec::new();
     for core in (0..options.cores).map(CoreId) {
         let shared: Rc<dyn Ticks> = Rc::new(ticks.clone());
@@ -305,7 +314,7 @@ fn open(sim: &mut SimDisk, options: &NodeOptions) -> Result<Opened, StartError> 
         let opening = Groups::open(setup, now);
         let groups = run_until(&disk, sim, Some(&mut tasks), opening).map_err(|_| StartError::Stalled)??;
         let settings = Settings { core, ..settings.clone() };
-        cores.push(Core::over(Rc::new(settings), groups, tasks, shared).timing_syncs(times));
+        cores.push(Core::new(Rc::new(settings), groups, tasks, shared).timing_syncs(times));
     }
     Ok((disk, ticks, cores))
 }

@@ -1,4 +1,4 @@
-//! The turn over groups in memory, driven by the simulated host.
+//! Single nodes on the simulated host.
 
 mod clients;
 mod cluster;
@@ -6,7 +6,6 @@ mod databases;
 mod debug;
 mod fairness;
 mod latency;
-mod memory;
 mod node;
 mod overdraft;
 mod pipelines;
@@ -30,39 +29,41 @@ mod users;
 
 use std::rc::Rc;
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::routing::route::Routes;
 use pinion_command::acl::Users;
 use pinion_io::task::Tasks;
 use pinion_runtime::budget::memory_budget::Budget;
 use pinion_server::turn::{Core, Settings};
-use pinion_server_testkit::{ClientId, SimHost, SimTicks, World};
+use pinion_config::Live;
+use pinion_mesh::publish::Published;
+use pinion_testkit::disk::{Faults, SimDisk};
+use pinion_server_testkit::{Node, NodeOptions, ClientId, SimHost, SimTicks, World};
 use pinion_state::layout::{Bootstrap, Wanted};
 use pinion_state::{ClusterId, CoreId, Layout, NodeId};
 pub use pinion_testkit::seeds::seed;
 
 pub use databases::roomy;
-use memory::MemoryGroups;
-
-pub type Host = SimHost<Core<MemoryGroups>>;
 
 /// Virtual time within which everything must be answered.
 const MILLIS: u64 = 10_000;
 
-/// A node over groups in memory.
-pub fn memory_node(seed: u64, cores: u16, groups: u32, world: World, adjust: impl Fn(&mut Settings)) -> Host {
-    let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
-    let layout = Layout::found(&Wanted { cores, groups: Some(groups), bootstrap });
-    let ticks = SimTicks::new();
-    let mut settings = Settings::new(CoreId(0), cores, NodeId(1));
-    adjust(&mut settings);
-    let machines = (0..cores).map(|core| {
-        let settings = Settings { core: CoreId(core), ..settings.clone() };
-        let groups = MemoryGroups::new(seed ^ u64::from(core), layout.groups_on(CoreId(core)));
-        let shared = Rc::new(ticks.clone());
-        Core::new(Rc::new(settings), Routes::of(&layout), groups, Tasks::new(shared.clone()), shared)
-    });
-    SimHost::new(seed, world, machines.collect(), ticks.clone(), None)
+/// A node with the default settings of a core, which `adjust` may change.
+pub fn plain_node(seed: u64, cores: u16, groups: u32, world: World, adjust: impl Fn(&mut Settings)) -> Node {
+    let adjust = |settings: &mut Settings| {
+        settings.live = Published::new(Live::default());
+        adjust(settings);
+    };
+    let options = NodeOptions { world, ..roomy(cores, groups, seed) };
+    let started = Node::start_adjusted(SimDisk::new(seed, Faults::default()), &options, &adjust);
+    let mut node = started.map_err(|failed| failed.1).expect("the node starts");
+    assert!(node.run_until(MILLIS, |node| node.serves()), "the node does not serve");
+    node
+}
+
+/// Makes each further disk operation take this much longer.
+fn slow_down_disk(node: &mut Node, millis: u64) {
+    let faults = Faults { slow_ppm: 1_000_000, slow_micros: millis * 1_000, ..Faults::default() };
+    node.disk_mut().expect("a node has a disk").set_faults(faults);
 }
 
 /// A request of counted arguments.
@@ -83,20 +84,20 @@ pub fn words(line: &str) -> Vec<u8> {
 }
 
 /// Sends bytes and waits until as many reply bytes as expected have come; compares them.
-pub fn expect<O: Owner>(host: &mut SimHost<Core<O>>, client: ClientId, sent: &[u8], expected: &str) {
+pub fn expect(host: &mut Node, client: ClientId, sent: &[u8], expected: &str) {
     host.send(client, sent);
     await_reply(host, client, expected);
 }
 
 /// Connects in the relaxed mode, in which consecutive commands with one name are outstanding together.
-pub fn connect_relaxed<O: Owner>(host: &mut SimHost<Core<O>>, core: usize) -> ClientId {
+pub fn connect_relaxed(host: &mut Node, core: usize) -> ClientId {
     let client = host.connect(core);
     expect(host, client, &words("PINION ORDER RELAXED"), "+OK\r\n");
     client
 }
 
 /// Waits for exactly this reply.
-pub fn await_reply<O: Owner>(host: &mut SimHost<Core<O>>, client: ClientId, expected: &str) {
+pub fn await_reply(host: &mut Node, client: ClientId, expected: &str) {
     host.run_until(MILLIS, |host| host.received(client).len() >= expected.len());
     let received = host.take_received(client);
     assert_eq!(String::from_utf8_lossy(&received), expected);
@@ -104,8 +105,8 @@ pub fn await_reply<O: Owner>(host: &mut SimHost<Core<O>>, client: ClientId, expe
 }
 
 /// Sends a command of words and answers its reply, of which `is_whole` tells when it is there.
-pub fn call<O: Owner>(
-    host: &mut SimHost<Core<O>>,
+pub fn call(
+    host: &mut Node,
     client: ClientId,
     line: &str,
     is_whole: impl Fn(&[u8]) -> bool,

@@ -41,7 +41,8 @@ impl Groups {
     /// A core that has to take a turn, because this one has changed what they share.
     pub fn next_to_wake(&mut self) -> Option<CoreId> {
         let Some(next) = self.env.view.to_wake.checked_sub(1) else {
-            return self.env.view.granted_time.pop();
+            let helped = || self.env.engine.next_to_wake().map(|core| CoreId(core as u16));
+return self.env.view.granted_time.pop().or_else(helped);
         };
         self.env.view.to_wake = next;
         Some(CoreId(self.env.view.to_wake))

@@ -36,13 +36,13 @@ const TURN_MICROS: u64 = 2;
 
 /// A core of production whose turns take time.
 pub struct TimedCore {
-    core: Core<Groups>,
+    core: Core,
     /// The next turn begins no earlier.
     soonest: Mono,
 }
 
 impl TimedCore {
-    const fn new(core: Core<Groups>) -> Self {
+    const fn new(core: Core) -> Self {
         Self { core, soonest: Mono(0) }
     }
 
@@ -159,7 +159,7 @@ fn open_cores(
         let opened = run_until(disk, sim, Some(&mut tasks), Groups::open(setup, now)).map_err(stalled)?;
         let groups = opened.map_err(|e| e.to_string())?;
         let settings = Rc::new(Settings { core, ..settings.clone() });
-        machines.push(TimedCore::new(Core::over(settings, groups, tasks, Rc::new(ticks.clone()))));
+        machines.push(TimedCore::new(Core::new(settings, groups, tasks, Rc::new(ticks.clone()))));
     }
     Ok(machines)
 }

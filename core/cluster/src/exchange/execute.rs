@@ -11,10 +11,9 @@ use pinion_shard::Freshness;
 use pinion_state::{BatchBuf, CoreId, Read, Reply, ReplyError, ReplyTo};
 use pinion_wal::GroupId;
 
-use super::message::{Item, Items, ReadAfter};
+use super::message::{Item, Items};
 use super::outbound::OpenBatch;
 use super::{Collector, Context};
-use crate::routing::owner::Owner;
 
 /// Reads of a portion, or of siblings in a turn, that may look at every byte of the longest value.
 pub const SCANS_MAX: usize = 8;
@@ -37,7 +36,7 @@ struct Waiting<'a> {
     group: GroupId,
     epoch: u64,
     to: ReplyTo,
-    after: ReadAfter,
+    after: pinion_shard::After,
     freshness: Option<Freshness>,
     read: Read<'a>,
 }
@@ -62,7 +61,7 @@ pub(super) struct Executor {
     read_ticks: Option<u64>,
 }
 
-impl<O: Owner, C: Collector> Context<'_, O, C> {
+impl<C: Collector> Context<'_, C> {
     /// Carries out the requests of a sibling core, or keeps those for which there is no room behind those that were kept before.
     pub fn execute_or_postpone(&mut self, from: CoreId, mut items: Items<'_>) {
         if self.state.executor.postponed.is_empty() && !self.is_full_for_siblings() {
@@ -238,11 +237,11 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
             return;
         }
         let reads = &window.reads[..window.len];
-        let mut prepared: [Option<O::Prepared<'_>>; WINDOW] = std::array::from_fn(|_| None);
+        let mut prepared: [Option<Prepared<'_>>; WINDOW] = std::array::from_fn(|_| None);
         for (waiting, prepared) in reads.iter().flatten().zip(&mut prepared) {
             *prepared = self.owner.prepare(waiting.group, waiting.read);
             if let Some(prepared) = prepared {
-                self.owner.expect_epoch(prepared, waiting.epoch);
+                prepared.expect_epoch(waiting.epoch);
             }
         }
         let mut round = || {
@@ -255,7 +254,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         for (waiting, prepared) in reads.iter().flatten().zip(&prepared) {
             let Waiting { group, to, after, .. } = *waiting;
             match (prepared, waiting.freshness) {
-                (Some(prepared), None) => self.owner.read(group, prepared, to, after, self.collector),
+                (Some(prepared), None) => self.owner.read_prepared(group, prepared, to, after, self.collector),
                 (Some(prepared), Some(freshness)) => {
                     self.owner.read_on_replica(group, prepared, to, freshness, self.collector);
                 }

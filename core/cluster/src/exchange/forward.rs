@@ -18,7 +18,6 @@ use super::message::{self, Item, Items, Nonsense};
 use super::parking::{Parking, Returned};
 use super::retry::Retries;
 use super::{Collector, Context};
-use crate::routing::owner::Owner;
 use crate::routing::peering::{LeaderLocation, Peering};
 use crate::routing::peers::Neighbours;
 use crate::routing::peers::breaker::Breaker;
@@ -81,7 +80,7 @@ impl Forwarder {
     }
 }
 
-impl<O: Owner, C: Collector> Context<'_, O, C> {
+impl<C: Collector> Context<'_, C> {
     /// Expires overdue requests and fixes the leader view for this turn. Returns whether the view
     /// changed.
     pub fn refresh_leaders(&mut self) -> bool {
@@ -187,8 +186,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
 
     /// Call it before replies leave. A node then knows the feature level before it sees an effect of it.
     fn announce_level(&mut self) {
-        if let (Some(peering), Some(cluster_view)) = (&mut self.cluster.peering, self.owner.cluster_view()) {
-            peering.links.announce_level(cluster_view.level());
+        if let Some(peering) = &mut self.cluster.peering { peering.links.announce_level(self.owner.cluster_view().level());
         }
     }
 
@@ -227,9 +225,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
                 News::Bus(from, body) => self.collector.take_bus_packet(from, &body),
                 News::Left(remote_requester) => self.forget_remote_requester(remote_requester, outbox),
                 News::Up => self.forget_leaders(),
-                News::Level(level) => {
-                    self.owner.cluster_view().iter().for_each(|known| known.note_level(level))
-                }
+                News::Level(level) => self.owner.cluster_view().note_level(level),
                 News::Met(addresses) => {
                     if let Some(peering) = &self.cluster.peering {
                         peering.leaders.meet(&addresses);
@@ -259,15 +255,29 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
         }
     }
 
-    /// A frame for groups of this node.
+    /// Gives a frame to the groups of this core, and passes the parts for other cores on.
     pub fn take_frame(&mut self, frame: Frame, bytes: &[u8], outbox: &mut Outbox) {
-        self.owner.receive(frame, bytes, self.collector, |core, part| {
-            if core.0 < self.state.cores {
+        let (own, cores) = (self.owner.core(), self.state.cores);
+        let mut pass_on = |core: CoreId, part: &[u8]| {
+            if core.0 < cores {
                 let mut message = outbox.buffer();
                 message::put_frame(&mut message, part);
                 outbox.message(core, message);
             }
-        });
+        };
+        match frame.core(self.owner.layout()) {
+            Some(core) if core == own => self.owner.receive(frame, self.collector),
+            Some(core) => pass_on(core, bytes),
+            None => {
+                for (core, part) in frame.by_core(self.owner.layout()) {
+                    if core == own {
+                        self.owner.receive(part, self.collector);
+                    } else {
+                        pass_on(core, &part.to_bytes());
+                    }
+                }
+            }
+        }
     }
 
     /// Requests of another node for groups that this one leads. They are sorted by the cores that have these.

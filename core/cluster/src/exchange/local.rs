@@ -12,7 +12,6 @@ use pinion_state::{BatchBuilder, Origin};
 use pinion_wal::GroupId;
 
 use super::{Collector, Context, Exchange};
-use crate::routing::owner::Owner;
 
 struct Local<'a, C: Collector> {
     state: &'a mut Exchange,
@@ -21,10 +20,10 @@ struct Local<'a, C: Collector> {
     recipient_of: fn(u32) -> C::Recipient,
 }
 
-impl<O: Owner, C: Collector> Context<'_, O, C> {
+impl<C: Collector> Context<'_, C> {
     /// See [`Link::run_errands`]. `recipient_of` takes the ticket of a request.
     pub fn run_errands(&mut self, link: &Link, recipient_of: fn(u32) -> C::Recipient) -> bool {
-        let Some(groups) = self.owner.local() else { return link.run_errands(&mut ()) };
+        let groups = &mut *self.owner;
         link.run_errands(&mut Local { state: self.state, groups, collector: self.collector, recipient_of })
     }
 }

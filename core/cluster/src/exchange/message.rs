@@ -32,6 +32,7 @@ use pinion_io::Mono;
 use pinion_lsm::Timestamp;
 use pinion_metrics::stages::{MARK_COUNT, StageTiming};
 use pinion_shard::Freshness;
+use pinion_shard::After;
 use pinion_state::catalog::FIRST_EPOCH;
 use pinion_state::operation::Operation;
 use pinion_state::{CoreId, Identity, Read, Reply, ReplyError, Role};
@@ -39,7 +40,6 @@ use pinion_wal::GroupId;
 pub use subject::Subject;
 
 use super::parking::{Park, Parking, Supply};
-pub use crate::routing::owner::ReadAfter;
 
 const REQUESTS: u8 = 1;
 const REPLIES: u8 = 2;
@@ -61,21 +61,19 @@ const PARKING: u8 = 5;
 const READ_IN_EPOCH: u8 = 6;
 const READ_ON_REPLICA: u8 = 7;
 
-impl ReadAfter {
-    const fn encode(self) -> u32 {
-        match self {
-            Self::Nothing => 0,
-            Self::Proposed => 1,
-            Self::Batch(position) => position + 2,
-        }
+const fn encode_after(after: After) -> u32 {
+    match after {
+        After::Nothing => 0,
+        After::Proposed => 1,
+        After::Batch { position } => position + 2,
     }
+}
 
-    const fn decode(code: u32) -> Self {
-        match code {
-            0 => Self::Nothing,
-            1 => Self::Proposed,
-            position => Self::Batch(position - 2),
-        }
+const fn decode_after(code: u32) -> After {
+    match code {
+        0 => After::Nothing,
+        1 => After::Proposed,
+        _ => After::Batch { position: code - 2 },
     }
 }
 
@@ -166,7 +164,7 @@ pub enum Item<'a> {
         /// Its number there.
         index: u32,
         /// What it waits for.
-        after: ReadAfter,
+        after: After,
         /// The read.
         read: Read<'a>,
     },
@@ -245,7 +243,7 @@ impl<'a> Items<'a> {
     /// batch.
     #[must_use]
     pub fn may_be_parted(&self) -> bool {
-        !matches!(self.clone().next(), Some(Item::Read { after: ReadAfter::Batch(_), .. }))
+        !matches!(self.clone().next(), Some(Item::Read { after: After::Batch { .. }, .. }))
     }
 
     /// The next item of what another node sent; `Err` when it makes no sense. Nothing that a node says makes this one panic.
@@ -306,7 +304,7 @@ impl<'a> Items<'a> {
 
     fn read(&mut self) -> Option<Item<'a>> {
         let (group, flight, index) = (GroupId(self.u32()?), self.u32()?, self.u32()?);
-        let after = ReadAfter::decode(self.u32()?);
+        let after = decode_after(self.u32()?);
         let read = Read::open(self.bytes()?).ok()?;
         Some(Item::Read { group, flight, index, after, read })
     }
@@ -416,7 +414,7 @@ pub fn put_read(
     group: GroupId,
     flight: u32,
     index: u32,
-    after: ReadAfter,
+    after: After,
     read: &Read<'_>,
 ) {
     put_read_in_epoch(out, (group, FIRST_EPOCH), (flight, index), after, read);
@@ -428,7 +426,7 @@ pub(crate) fn put_read_in_epoch(
     out: &mut Vec<u8>,
     (group, epoch): (GroupId, u64),
     (flight, index): (u32, u32),
-    after: ReadAfter,
+    after: After,
     read: &Read<'_>,
 ) {
     if epoch == FIRST_EPOCH {
@@ -437,7 +435,7 @@ pub(crate) fn put_read_in_epoch(
         out.push(READ_IN_EPOCH);
         out.extend_from_slice(&epoch.to_le_bytes());
     }
-    for number in [group.0, flight, index, after.encode(), 0] {
+    for number in [group.0, flight, index, encode_after(after), 0] {
         put(out, number);
     }
     let at = out.len();
@@ -602,12 +600,12 @@ mod tests {
         let mut bytes = Vec::new();
         begin_requests(&mut bytes);
         let read = Read::Get { key: Key::new(b"key") };
-        for after in [ReadAfter::Nothing, ReadAfter::Proposed, ReadAfter::Batch(7)] {
+        for after in [After::Nothing, After::Proposed, After::Batch { position: 7 }] {
             put_read(&mut bytes, GroupId(16), 3, 4, after, &read);
         }
         put_batch(&mut bytes, GroupId(17), b"a batch");
         let Message::Requests(mut items) = Message::open(&bytes) else { panic!("not requests") };
-        for after in [ReadAfter::Nothing, ReadAfter::Proposed, ReadAfter::Batch(7)] {
+        for after in [After::Nothing, After::Proposed, After::Batch { position: 7 }] {
             let expected = Item::Read { group: GroupId(16), flight: 3, index: 4, after, read };
             assert_eq!(items.next(), Some(expected));
         }
@@ -651,7 +649,7 @@ mod tests {
     #[test]
     fn forged_items_are_refused_or_read() {
         let (mut sound, mut rng) = (Vec::new(), fastrand::Rng::with_seed(1));
-        put_read(&mut sound, GroupId(16), 3, 4, ReadAfter::Batch(7), &Read::Get { key: Key::new(b"key") });
+        put_read(&mut sound, GroupId(16), 3, 4, After::Batch { position: 7 }, &Read::Get { key: Key::new(b"key") });
         put_batch(&mut sound, GroupId(17), b"a batch");
         for reply in
             [Reply::Array(2), Reply::Bulk(b"value"), Reply::Nested(&[2, 1, 0, 0, 0, 9]), Reply::Int(5)]

@@ -9,7 +9,7 @@ use pinion_wal::GroupId;
 use rustc_hash::FxHashMap;
 
 use super::flight::{Flights, Recipient};
-use super::message::{self, ReadAfter};
+use super::message;
 
 /// A batch is closed, and another one begun, when it has grown to so many bytes.
 pub const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
@@ -254,15 +254,15 @@ impl OutboundBuffer {
         let flight = *self.read_flight.get_or_insert_with(|| flights.start(None));
         let index = flights.join(flight, waiter);
         let (items, after) = match after {
-            After::Nothing => (&mut self.reads, ReadAfter::Nothing),
-            After::Earlier => (&mut self.reads, ReadAfter::Proposed),
+            After::Nothing => (&mut self.reads, pinion_shard::After::Nothing),
+            After::Earlier => (&mut self.reads, pinion_shard::After::Proposed),
             After::Batch { flight, position } => {
                 let is_it = |at: &usize| self.batches[*at].flight == flight;
                 let at =
                     self.last_batch(target.0).filter(is_it).or_else(|| (0..self.batches.len()).find(is_it));
                 let batch =
                     &mut self.batches[at.expect("a write of this turn stands in a batch of this turn")];
-                (&mut batch.after, ReadAfter::Batch(position))
+                (&mut batch.after, pinion_shard::After::Batch { position })
             }
         };
         message::put_read_in_epoch(items, target, (flight, index), after, read);

@@ -27,7 +27,6 @@ use super::flight::{Flights, Recipient};
 use super::outbound::After;
 use super::{Collector, Context, Exchange, message};
 use crate::routing::Cluster;
-use crate::routing::owner::Owner;
 use crate::routing::route::{Route, Routes};
 
 /// A leader holds a request this long. The sender then sends it again, with the same ticket.
@@ -266,7 +265,7 @@ impl Exchange {
     }
 }
 
-impl<O: Owner, C: Collector> Context<'_, O, C> {
+impl<C: Collector> Context<'_, C> {
     pub(super) fn take_parking(&mut self, requester: Requester, group: GroupId, parking: &Parking<'_>) {
         // The flight of a request that has just been answered may be in use again.
         self.take_results();

@@ -10,14 +10,13 @@ use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, CoreId, NodeId};
 use pinion_wal::GroupId;
 
 use super::Cluster;
-use super::owner::Owner;
 use super::peering::Peering;
 
 impl Cluster {
     /// Starts a membership change that `remote_requester` requested, or sends it the reason for a refusal.
     pub fn change_members(
         &mut self,
-        owner: &mut impl Owner,
+        owner: &mut Groups,
         remote_requester: CoreId,
         node: NodeId,
         level: Level,
@@ -39,7 +38,7 @@ impl Cluster {
                 .filter(|_| is_running || change != Change::RemoveLost(gone))
         });
         // The level rises by itself, unless a member is known to lack it.
-        let level_may_rise = owner.members().is_some_and(|members| members.level < Level::OPERATIONS)
+        let level_may_rise = owner.cluster_members().level < Level::OPERATIONS
             && peering.links.may_all_have(Level::OPERATIONS);
         let changed = match change {
             Change::Join(Some(gone)) if is_there(&NodeId(gone)) => {
@@ -52,11 +51,11 @@ impl Cluster {
                  where only two vote, add a third first"
             )),
             _ if let Some(why) = objects_at_risk => Err(why),
-            Change::Join(gone) => match owner.admit(node, level, gone.map(NodeId)) {
+            Change::Join(gone) => match owner.check_level(level).and_then(|()| owner.admit(node, gone.map(NodeId))) {
                 Err(Unchanged::FullAtLevel) if level_may_rise => Ok(()),
                 admitted => admitted.or_else(refusal),
             },
-            Change::JoinAsReader => match owner.admit_reader(node, level) {
+            Change::JoinAsReader => match owner.check_level(level).and_then(|()| owner.admit_reader(node)) {
                 Err(Unchanged::Readers) if level_may_rise => Ok(()),
                 admitted => admitted.or_else(refusal),
             },
@@ -71,10 +70,10 @@ impl Peering {
     fn group_that_needs(
         &self,
         gone: NodeId,
-        owner: &impl Owner,
+        owner: &Groups,
         is_there: &dyn Fn(&NodeId) -> bool,
     ) -> Option<GroupId> {
-        let members = owner.members().filter(|members| members.has(gone) && !members.is_reader(gone))?;
+        let members = Some(owner.cluster_members()).filter(|members| members.has(gone) && !members.is_reader(gone))?;
         let all: Vec<u64> = members.replicas.iter().map(|member| member.node().0).collect();
         let depend = |voters: &[u64]| {
             let known = || voters.iter().copied().filter(|voter| *voter > 0).map(NodeId);

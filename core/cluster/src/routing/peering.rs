@@ -11,7 +11,6 @@ use pinion_protocol::handshake::{Handshake, PROTOCOL_OF_COPIES};
 use pinion_state::{CoreId, NodeId};
 use pinion_wal::{GroupId, Term};
 
-use super::owner::Owner;
 use super::peers::Neighbours;
 use super::peers::leaders::{Leaders, PackedLed};
 use super::peers::links::Links;
@@ -107,10 +106,9 @@ impl Peering {
     }
 
     /// Queues the Raft frames of this core's groups, and takes over their members and leaders.
-    pub fn follow_groups(&mut self, owner: &mut impl Owner, now: Mono) {
+    pub fn follow_groups(&mut self, owner: &mut Groups, now: Mono) {
         let Self { links, leaders, version, .. } = self;
-        if let Some(members) = owner.members().filter(|members| members.version > links.members_version()) {
-            links.follow(members);
+        if owner.cluster_members().version > links.members_version() { links.follow(owner.cluster_members());
             *version = None;
         }
         if links.is_ahead() {
@@ -122,8 +120,8 @@ impl Peering {
         for (group, led) in owner.take_leaders() {
             leaders.note(group, led);
         }
-        if let Some(time_ms) =
-            owner.ceiling_time_ms().filter(|&ms| ms > leaders.ceiling_time_ms.load(Relaxed))
+        let ceiling_time_ms = owner.machine(pinion_state::CLOCK_GROUP).map(|clock| clock.state().ceiling_time_ms);
+if let Some(time_ms) = ceiling_time_ms.filter(|&ms| ms > leaders.ceiling_time_ms.load(Relaxed))
         {
             leaders.ceiling_time_ms.store(time_ms, Relaxed);
         }

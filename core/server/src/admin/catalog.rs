@@ -1,6 +1,5 @@
 //! PINION CATALOG, PINION JOB and PINION PLAN.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_protocol::resp::{Encoder, Request, parse_i64};
 use pinion_runtime::ConnId;
 use pinion_state::catalog;
@@ -11,7 +10,7 @@ const USAGE: &str = "ERR use PINION JOB START version request, where the request
                      {\"split\":{\"slot\":100}}; `pinionctl range` does that for you";
 const NOT_LOADED: &str = "TRYAGAIN this node has not loaded the catalog yet";
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub(super) fn tell_catalog(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.router.conns.get(conn) else { return };
         let mut reply = Vec::new();

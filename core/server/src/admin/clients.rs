@@ -5,7 +5,6 @@
 //! the change.
 
 use pinion_cluster::exchange::message::Subject;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::{ClientAsk, CommandError, CommandId};
 use pinion_protocol::resp::{Encoder, Request};
 use pinion_runtime::ConnId;
@@ -31,7 +30,7 @@ impl Told {
     }
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub fn clients(&mut self, conn: ConnId, command: CommandId, ask: ClientAsk, request: Request<'_>) {
         let Some(connection) = self.connections.router.conns.get(conn) else { return };
         let mut detail = Vec::new();

@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 
 use pinion_cluster::routing::Topology;
-use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::{ClusterAsk, CommandError, CommandId, ReadMode, cluster_help};
 use pinion_protocol::resp::{Encoder, Request, parse_i64};
@@ -21,7 +20,7 @@ const REFUSED: CommandError<'static> = CommandError::Text(
 const NO_SLOT: CommandError<'static> = CommandError::Text("ERR Invalid slot");
 const NO_SLOT_OR_COUNT: CommandError<'static> = CommandError::Text("ERR Invalid slot or number of keys");
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub fn cluster(&mut self, conn: ConnId, command: CommandId, ask: ClusterAsk, request: Request<'_>) {
         if !self.cluster.is_advertised() {
             return self.connections.refuse(conn, &DISABLED);

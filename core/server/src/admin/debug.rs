@@ -9,7 +9,6 @@
 //! | PROTOCOL, ERROR | sample replies | the same |
 
 use pinion_cluster::exchange::message::Subject;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::{CommandError, CommandId, Report, debug_help};
 use pinion_config::DebugAccess;
 use pinion_protocol::resp::{Encoder, Protocol, Request, parse_i64};
@@ -34,10 +33,10 @@ const NO_SUCH_TYPE: CommandError<'static> = CommandError::Text(
 /// The longest sleep, in milliseconds.
 const SLEEP_MILLIS_MAX: f64 = 86_400_000.0;
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     /// Whether the cluster is below feature level 1. DUMP and DEBUG OBJECT are then sent as a GET.
     pub fn has_only_strings(&self) -> bool {
-        self.owner.members().is_none_or(|members| members.level < Level::OPERATIONS)
+        self.owner.cluster_members().level < Level::OPERATIONS
     }
 
     pub fn debug(&mut self, conn: ConnId, command: CommandId, request: Request<'_>) {

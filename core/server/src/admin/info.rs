@@ -99,14 +99,9 @@ pub(super) fn needs_keys(asked: &[Vec<u8>]) -> bool {
     is_shown("keyspace", true, asked)
 }
 
-/// The sections that were asked for, all lower case; none: those that Redis shows then.
-#[must_use]
-pub fn render(seen: &Seen<'_>, settings: &Settings, now: Now, asked: &[Vec<u8>]) -> String {
-    render_under(None, None, seen, settings, now, asked)
-}
-
-/// The same with the id and the feature level of the cluster, on a node that cluster clients may see as a replica of `primary`.
-pub(super) fn render_under(
+/// Renders the sections that were asked for in lower case, or else those that Redis shows by default.
+/// Cluster clients may see this node as a replica of `primary`.
+pub(super) fn render(
     primary: Option<&Upstream>,
     cluster: Option<(pinion_state::ClusterId, Level)>,
     seen: &Seen<'_>,
@@ -404,7 +399,7 @@ mod tests {
         let seen =
             Seen { counters: &counters, command_stats: &command_stats, ticks_per_micro: 1_000, stalls: "" };
         let asked: Vec<Vec<u8>> = asked.iter().map(|name| name.as_bytes().to_vec()).collect();
-        render(&seen, &settings, Now::default(), &asked)
+        render(None, None, &seen, &settings, Now::default(), &asked)
     }
 
     #[test]
@@ -439,7 +434,7 @@ mod tests {
             ticks_per_micro: 1,
             stalls: "",
         };
-        let text = render(&seen, &settings, Now::default(), &[]);
+        let text = render(None, None, &seen, &settings, Now::default(), &[]);
         for line in [
             "used_cpu_user:1.500000",
             "used_cpu_sys:0.020000",

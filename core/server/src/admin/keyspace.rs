@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 
 use pinion_cluster::exchange::message;
-use pinion_cluster::routing::owner::Owner;
 use pinion_io::Mono;
 use pinion_runtime::{ConnId, Outbox};
 use pinion_shard::Counting;
@@ -56,7 +55,7 @@ struct Next {
 
 struct Running {
     /// `None` if the groups cannot count.
-    counting: Option<Counting>,
+    counting: Counting,
     deadline: Mono,
     questions: Vec<Question>,
 }
@@ -79,7 +78,7 @@ impl Counts {
     }
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     /// The groups that INFO covers for a client, as [`Question::scope`].
     pub(super) fn counted_groups(&self, conn: ConnId) -> Vec<u8> {
         let port = self.connections.router.conns.get(conn).and_then(|conn| conn.session.local.port());
@@ -101,7 +100,7 @@ impl<O: Owner> Context<'_, O> {
         };
         let wanted_slots =
             ranges_in(&questions[0].scope).iter().map(|range| u64::from(u32::from_le_bytes(range[1]))).sum();
-        let counts = encode(counting.as_ref(), wanted_slots);
+        let counts = encode(&counting, wanted_slots);
         for Question { from, gathering, part, mut answer, .. } in questions {
             answer.extend_from_slice(&counts);
             if from == self.settings.core {
@@ -151,9 +150,8 @@ fn ranges_in(scope: &[u8]) -> &[[[u8; 4]; 2]] {
 }
 
 /// The words of each database, then the slots counted, the slots wanted, and the number of databases.
-fn encode(counting: Option<&Counting>, wanted_slots: u64) -> Vec<u8> {
-    let (counts, slots, time_ms) = counting
-        .map_or_else(Default::default, |counting| (counting.counts(), counting.slots(), counting.time_ms()));
+fn encode(counting: &Counting, wanted_slots: u64) -> Vec<u8> {
+    let (counts, slots, time_ms) = (counting.counts(), counting.slots(), counting.time_ms());
     let databases = counts.iter().flat_map(|(database, count)| {
         [u64::from(*database), count.keys, count.expiring, count.mean_expiry_ms().saturating_sub(time_ms)]
     });

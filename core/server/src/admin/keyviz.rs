@@ -1,7 +1,6 @@
 //! PINION KEYVIZ: the load that this node or all nodes served, by time and slot, with the hottest keys.
 
 use pinion_cluster::exchange::message::Subject;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::{CommandError, CommandId, Grid};
 use pinion_protocol::resp::Encoder;
 use pinion_runtime::ConnId;
@@ -16,14 +15,14 @@ const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
     "TRYAGAIN the load of all nodes needs feature level 2: upgrade every node, or ask each one by itself",
 );
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub(super) fn ask_heat_map(&mut self, conn: ConnId, command: CommandId, grid: Grid) {
         let detail = [grid.column_ms, grid.columns].map(u32::to_le_bytes);
         self.ask_cores(conn, command, Kind::HeatMap(grid), Subject::HeatMap, detail.as_flattened());
     }
 
     pub(super) fn ask_heat_maps_of_all(&mut self, conn: ConnId, grid: Grid) {
-        match self.owner.members().filter(|members| members.level >= Level::LOAD_QUERIES) {
+        match Some(self.owner.cluster_members()).filter(|members| members.level >= Level::LOAD_QUERIES) {
             Some(members) => {
                 let nodes = members.all().count() as u64;
                 self.bus().ask_load(conn, grid, nodes);

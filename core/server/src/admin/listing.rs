@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 
 use pinion_cluster::exchange::message;
-use pinion_cluster::routing::owner::Owner;
 use pinion_runtime::{ConnId, Outbox};
 
 use super::Context;
@@ -27,7 +26,7 @@ pub struct Listing {
     lines: Vec<u8>,
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     /// Begins a list for a core, which may be this one, when those before it are whole.
     pub fn begin_listing(&mut self, asking: u16, gathering: u32, part: u32, detail: &[u8]) {
         let filter = Filter::read(detail);

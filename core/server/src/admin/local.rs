@@ -5,7 +5,6 @@ use std::convert::Infallible;
 
 use pinion_cluster::exchange::message::Subject;
 use pinion_cluster::routing::Cluster;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::{Hash, Reason, Users};
 use pinion_command::{CommandError, CommandId, Done, Local, Replies, Server, answer};
 use pinion_config::{Live, LiveError, NOTIFY_KEYSPACE_EVENTS, TLS_FILES};
@@ -93,7 +92,7 @@ fn pairs(request: &Request<'_>) -> Vec<(String, String)> {
     names.zip(values).map(|(name, value)| (text(name), text(value))).collect()
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub fn local(&mut self, conn: ConnId, command: CommandId, local: Local, request: Request<'_>) -> Flow {
         if local == Local::ConfigSet && sets(&request, &TLS_FILES) {
             if sets(&request, &["requirepass"]) {

@@ -9,7 +9,6 @@
 
 use std::net::SocketAddr;
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_protocol::endpoint::Endpoint;
 use pinion_protocol::handshake::member_id;
 use pinion_protocol::resp::Encoder;
@@ -66,12 +65,12 @@ pub struct CoreStatus {
     pub replicas: Vec<ReplicaStatus>,
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub fn describe_groups(&self, detail: &[u8], out: &mut Vec<u8>) {
         let first = u32::from_le_bytes(detail.try_into().expect("a group"));
-        let replicas = self.owner.statuses(GroupId(first)..GroupId(first.saturating_add(PAGE_GROUPS)));
+        let replicas = self.owner.statuses(GroupId(first)..GroupId(first.saturating_add(PAGE_GROUPS))).collect();
         let declines = self.owner.declines().map(str::to_owned);
-        let status = CoreStatus { declines, is_full: self.owner.is_full(), replicas };
+        let status = CoreStatus { declines, is_full: self.owner.log().writable().is_err(), replicas };
         serde_json::to_writer(out, &status).expect("a status is numbers and text");
     }
 
@@ -93,8 +92,8 @@ impl<O: Owner> Context<'_, O> {
                 let port = handshake.client_address(over_tls)?.port();
                 Some((handshake.node, Endpoint::Name(handshake.client_host_name.clone()?, port)))
             });
-        let members = self.owner.members().into_iter().flat_map(|members| members.all());
-        let readers = self.owner.members().into_iter().flat_map(|members| &members.readers);
+        let members = self.owner.cluster_members().all();
+        let readers = self.owner.cluster_members().readers.iter();
         let unreachable = self.cluster.peering.iter().flat_map(|peering| {
             let others = peering.links.members().iter().copied().filter(|node| *node != self.settings.node.0);
             others.filter(|node| peering.links.place_of(NodeId(*node)).is_none())
@@ -118,7 +117,8 @@ impl<O: Owner> Context<'_, O> {
     /// The core that has the group answers with the words of the reply, the others with nothing.
     pub fn change_group(&mut self, detail: &[u8], out: &mut Vec<u8>) {
         let words = if detail == RESET_TIME {
-            self.owner.reset_expiry_time().map(|outcome| words_of(outcome, &NotReset::Later))
+            let has_catalog = self.owner.replica_health(pinion_state::CATALOG_GROUP).is_some();
+has_catalog.then(|| words_of(self.owner.reset_expiry_time(), &NotReset::Later))
         } else {
             let outcome = self.obey(&String::from_utf8_lossy(detail).to_ascii_lowercase());
             outcome.map(|outcome| words_of(outcome, &Refusal::Later))
@@ -129,16 +129,17 @@ impl<O: Owner> Context<'_, O> {
     fn obey(&mut self, line: &str) -> Option<Result<(), Refusal>> {
         let words: Vec<&str> = line.split(' ').collect();
         let (group, node) = (GroupId(words[0].parse().ok()?), |word| member_id(word).map(NodeId));
-        let order = match words[1..] {
-            ["transfer", "any"] => return self.owner.pin_leader(group, None),
-            ["transfer", to] => return self.owner.pin_leader(group, Some(node(to)?)),
+        self.owner.replica_health(group)?;
+let order = match words[1..] {
+            ["transfer", "any"] => return Some(self.owner.pin_leader(group, None)),
+            ["transfer", to] => return Some(self.owner.pin_leader(group, Some(node(to)?))),
             ["add-learner", new, _] => Order::AddLearner(node(new)?),
             ["promote", learner, _] => Order::Promote(node(learner)?),
             ["remove", old, _] => Order::Remove(node(old)?),
             ["move", from, to, _] => Order::Move(node(from)?, node(to)?),
             _ => return None,
         };
-        self.owner.place(group, LogIndex(words.last()?.parse().ok()?), order)
+        Some(self.owner.place(group, LogIndex(words.last()?.parse().ok()?), order))
     }
 }
 

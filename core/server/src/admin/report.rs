@@ -6,7 +6,6 @@
 //! answers when every core has been asked to flush its memtables; they are flushed when INFO shows none of their bytes.
 
 use pinion_cluster::exchange::message::{self, Subject};
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::{CommandId, Report};
 use pinion_mesh::blocking_job;
 use pinion_metrics::command_stats::CommandStats;
@@ -39,7 +38,7 @@ fn sections_of(info: &Request<'_>) -> Vec<Vec<u8>> {
     info.args(1).map(<[u8]>::to_ascii_lowercase).collect()
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     /// What every core is asked for an INFO: the subject, and the groups whose keys it counts.
     fn info_question(&self, conn: ConnId, sections: &[Vec<u8>]) -> (Subject, Vec<u8>) {
         let subject = if info::needs_commands(sections) { Subject::Tally } else { Subject::Counters };
@@ -235,7 +234,7 @@ impl<O: Owner> Context<'_, O> {
             Subject::Locks => super::locks::write(self.owner.locks(), out),
             Subject::Plan => self.describe_plan(out),
             Subject::HeatMap => self.describe_heat_map(detail, out),
-            Subject::Storage => self.owner.storage().write(out),
+            Subject::Storage => Storage::of(self.owner.engine()).write(out),
             Subject::Groups => self.describe_groups(detail, out),
             Subject::Group => self.change_group(detail, out),
             Subject::Flush => self.owner.flush(),
@@ -342,8 +341,8 @@ impl<O: Owner> Context<'_, O> {
         };
         let primary = self.cluster.upstream();
         let cluster =
-            self.owner.cluster_id().zip(self.owner.cluster_view().map(|cluster_view| cluster_view.level()));
-        info::render_under(primary.as_ref(), cluster, &seen, self.settings, self.clock.now, sections)
+            Some((self.owner.layout().cluster, self.owner.cluster_view().level()));
+        info::render(primary.as_ref(), cluster, &seen, self.settings, self.clock.now, sections)
             + &key_counts
     }
 }
@@ -351,38 +350,42 @@ impl<O: Owner> Context<'_, O> {
 /// The counters, with what is held at this moment.
 pub fn counters(
     router: &ReplyRouter,
-    owner: &impl Owner,
+    owner: &Groups,
     observer: &Observer,
     clock: &TurnClock,
 ) -> Counters {
-    let owner = owner.report();
+    let count = |has: fn(&ReplicaHealth) -> bool| {
+owner.ids().filter(|&id| owner.replica_health(id).is_some_and(has)).count() as u64
+};
+let (engine, (hits, misses)) = (owner.engine(), owner.lookups());
+let expiry_offset_ms = owner.expiry_offset_ms().unwrap_or(0);
     let [commands_per_second, input_bytes_per_second, output_bytes_per_second] =
         observer.rates(&router.counters, clock);
     Counters {
         connections: router.conns.len() as u64,
         unsent_bytes: router.unsent_bytes() as u64,
         retry_bytes: router.flights.retries().map_or(0, |retries| retries.bytes() as u64),
-        memtable_bytes: owner.memtable_bytes,
-        cache_bytes: owner.cache_bytes,
-        log_bytes: owner.log_bytes,
-        proposal_bytes: owner.proposal_bytes,
-        groups: owner.groups,
-        groups_damaged: owner.groups_damaged,
-        groups_halted: owner.groups_halted,
-        groups_changing: owner.groups_changing,
-        groups_compacting: owner.groups_compacting,
-        groups_asleep: owner.groups_asleep,
-        entries_read_back: owner.entries_read_back,
-        snapshots_taken: owner.snapshots_taken,
-        tables_damaged: owner.tables_damaged,
-        cores_without_space: u64::from(owner.no_space),
-        expiry_time_ahead_millis: owner.expiry_offset_ms.max(0).unsigned_abs(),
-        expiry_time_behind_millis: owner.expiry_offset_ms.min(0).unsigned_abs(),
-        keyspace_hits: owner.lookups.0 + router.counters.keyspace_hits,
-        keyspace_misses: owner.lookups.1 + router.counters.keyspace_misses,
-        expired_keys: owner.expired_keys,
-        apply_reads_overlapped: owner.reads_overlapped,
-        jobs_offloaded: owner.jobs_offloaded,
+        memtable_bytes: engine.memtable_bytes() as u64,
+        cache_bytes: engine.cache().metrics().used_bytes as u64,
+        log_bytes: owner.log().retained_bytes(),
+        proposal_bytes: owner.proposal_bytes() as u64,
+        groups: owner.ids().count() as u64,
+        groups_damaged: count(|health| matches!(health, ReplicaHealth::Damaged(_))) + owner.groups_without_rows() as u64,
+        groups_halted: count(|health| matches!(health, ReplicaHealth::Halted(_))),
+        groups_changing: owner.groups_changing() as u64,
+        groups_compacting: owner.groups_compacting() as u64,
+        groups_asleep: owner.groups_asleep() as u64,
+        entries_read_back: owner.entries_read_back(),
+        snapshots_taken: owner.snapshots_taken(),
+        tables_damaged: owner.damaged_tables() as u64,
+        cores_without_space: u64::from(owner.lacks_space()),
+        expiry_time_ahead_millis: expiry_offset_ms.max(0).unsigned_abs(),
+        expiry_time_behind_millis: expiry_offset_ms.min(0).unsigned_abs(),
+        keyspace_hits: hits + router.counters.keyspace_hits,
+        keyspace_misses: misses + router.counters.keyspace_misses,
+        expired_keys: owner.expired_keys(),
+        apply_reads_overlapped: owner.reads_overlapped(),
+        jobs_offloaded: engine.jobs_offloaded(),
         commands_per_second,
         input_bytes_per_second,
         output_bytes_per_second,

@@ -7,7 +7,6 @@
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering::Relaxed;
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::CommandError;
 use pinion_config::{Live, SENTINEL_NAME};
 use pinion_io::Mono;
@@ -99,7 +98,7 @@ fn describe(node: u64, [host, port]: &Contact, more: &[[&str; 2]], encoder: &mut
     more.iter().chain(&common).flatten().for_each(|text| encoder.bulk(text.as_bytes()));
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     fn can_serve(&self) -> bool {
         self.owner.condition().outage.is_none()
             && self.cluster.peering.iter().all(|it| it.links.reaches_majority())

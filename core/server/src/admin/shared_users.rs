@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::{DEFAULT, Hash, User, Users, shared};
 use pinion_command::{CommandError, CommandId};
 use pinion_io::{Mono, planted};
@@ -197,10 +196,10 @@ fn error(text: &[u8]) -> Option<Vec<u8>> {
     Some(reply(|encoder| encoder.error(text)))
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     /// Whether changes of users go through the cluster.
     pub(super) fn are_users_shared(&self) -> bool {
-        self.owner.cluster_view().is_some_and(|cluster_view| cluster_view.accounts.are_shared())
+        self.owner.cluster_view().accounts.are_shared()
     }
 
     /// Queues a change. Later commands of the connection wait for its reply.
@@ -228,9 +227,7 @@ impl<O: Owner> Context<'_, O> {
 
     /// PINION USERS [SHARE]
     pub fn users_command(&mut self, conn: ConnId, command: CommandId, request: &Request<'_>) {
-        let Some(cluster_view) = self.owner.cluster_view().cloned() else {
-            return self.connections.refuse(conn, &LEVEL_TOO_LOW);
-        };
+        let cluster_view = self.owner.cluster_view().clone();
         if request.len() == 2 {
             let version = self.access.users.shared_version();
             let digest =
@@ -255,10 +252,8 @@ impl<O: Owner> Context<'_, O> {
     /// On core 0: puts new accounts in force, and proposes the first ones of a new cluster.
     #[inline(never)]
     pub fn install_shared_users(&mut self, ticket: u64) {
-        let (Some(cluster_view), now) = (self.owner.cluster_view().cloned(), self.clock.now.mono) else {
-            return;
-        };
-        let Some(groups) = self.owner.local() else { return };
+        let (cluster_view, now) = (self.owner.cluster_view().clone(), self.clock.now.mono);
+let groups = &mut *self.owner;
         if let Some(accounts) = cluster_view.accounts.get() {
             let has_lease = now < cluster_view.accounts.lease_end();
             let files = cluster_view.accounts.take_files();
@@ -295,7 +290,7 @@ impl<O: Owner> Context<'_, O> {
 
     /// Returns the reply, once there is one.
     fn advance_change(&mut self, pending: &mut Pending, may_send: &mut bool, ticket: u64) -> Option<Vec<u8>> {
-        let (cluster_view, now) = (self.owner.cluster_view()?.clone(), self.clock.now.mono);
+        let (cluster_view, now) = (self.owner.cluster_view().clone(), self.clock.now.mono);
         let accounts = cluster_view.accounts.get().unwrap_or_default();
         match &mut pending.stage {
             Stage::Queued if *may_send => {
@@ -329,7 +324,7 @@ impl<O: Owner> Context<'_, O> {
                 Outcome::Open if now < *next => {}
                 Outcome::Open => {
                     *next = now.plus_millis(EDIT_RETRY_MS);
-                    self.owner.local()?.edit_accounts(edit.clone());
+                    self.owner.edit_accounts(edit.clone());
                 }
                 Outcome::Applied => pending.stage = Stage::Applied(edit.base + 1, edit.changes.len()),
                 Outcome::Lost => pending.stage = Stage::Queued,

@@ -5,7 +5,6 @@
 //! "socket_ns", ["receive", n, "send", n]]`. `total` is the exact sum of the nine stages. The order of the requests
 //! counts the socket waits too.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_metrics::series::SOCKET_WAITS;
 use pinion_metrics::slow::{self, Record, sketch};
 use pinion_metrics::stages::STAGES;
@@ -14,7 +13,7 @@ use pinion_protocol::resp::Encoder;
 use super::Context;
 pub use crate::connection::report::Slowness;
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub fn encode_slowness(&self, kind: Slowness, answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
         let records = slow::read(answers);
         let log_max = self.live.slowlog_max;

@@ -1,7 +1,6 @@
 //! LATENCY: slow events on any core, and latency histograms per command.
 
 use pinion_cluster::exchange::message::Subject;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::{CommandId, LatencyAsk};
 use pinion_metrics::command_stats::{CommandStats, Row};
 use pinion_metrics::counters::Counters;
@@ -27,7 +26,7 @@ fn read_words(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     words
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub fn ask_spikes(&mut self, conn: ConnId, command: CommandId, ask: LatencyAsk, request: Request<'_>) {
         let words: Vec<Vec<u8>> = request.args(2).map(<[u8]>::to_vec).collect();
         let (subject, detail) = match ask {

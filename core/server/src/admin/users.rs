@@ -1,7 +1,6 @@
 //! ACL subcommands, and the log of denied requests.
 
 use pinion_cluster::exchange::message::{self, Subject};
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::{self, Denial, Reason, answer, encode_denials, merged, read_denials};
 use pinion_command::{AclAsk, CommandError, CommandId};
 use pinion_mesh::blocking_job::BlockingJob;
@@ -16,7 +15,7 @@ use crate::connection::gathering::Report as Kind;
 /// Entries that ACL LOG shows unless it is told.
 const LOG_SHOWN: i64 = 10;
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub fn acl(&mut self, conn: ConnId, command: CommandId, ask: AclAsk, request: Request<'_>) {
         let done = match ask {
             AclAsk::SetUser => self.set_user(conn, command, &request),

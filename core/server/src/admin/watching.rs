@@ -7,7 +7,6 @@
 //! what came between two looks is the difference. `untaken` has the clients that have taken nothing for longest: `[number,
 //! address, name, bytes, nanoseconds]`.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_io::Mono;
 use pinion_metrics::Observer;
 use pinion_metrics::series::{Sample, Series, Untaken};
@@ -50,7 +49,7 @@ fn untaken(conns: &Conns, now: Mono) -> Vec<Untaken> {
     told.collect()
 }
 
-impl<O: Owner> Context<'_, O> {
+impl Context<'_> {
     pub fn encode_samples(&self, families: &[Vec<u8>], answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
         let per_micro = u128::from(self.clock.ticks.per_micro().max(1));
         let nanos = |ticks: u64| u64::try_from(u128::from(ticks) * 1_000 / per_micro).unwrap_or(u64::MAX);

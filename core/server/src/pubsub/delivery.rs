@@ -130,7 +130,7 @@ impl Context<'_> {
         for (query, item) in (0..).zip(queries.iter()) {
             match item {
                 Item::Load { column_ms: column_ms @ 1.., columns: columns @ 1..=Grid::COLUMNS_MAX } => {
-                    results.maps.insert(query, self.history.draw(column_ms, columns));
+                    results.maps.insert(query, self.groups.heat_map(column_ms.into(), columns as usize));
                     results.add(query, (self.bus.core.0 == 0).into());
                 }
                 Item::Find { client } if !is_foreign => {

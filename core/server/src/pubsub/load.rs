@@ -5,21 +5,9 @@
 //! writes]` for each key, the hottest first. A long name is cut. The name is null if the user may not
 //! read the key. With ALL, the number of members that have not answered follows.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::User;
 use pinion_protocol::resp::Encoder;
 use pinion_shard::traffic::{Counts, HeatMap, HotKey};
-
-/// The load that one core has served.
-pub trait History {
-    fn draw(&self, column_ms: u32, columns: u32) -> HeatMap;
-}
-
-impl<O: Owner> History for O {
-    fn draw(&self, column_ms: u32, columns: u32) -> HeatMap {
-        self.heat_map(column_ms.into(), columns as usize)
-    }
-}
 
 pub fn encode_heat_map(map: &HeatMap, missing: Option<u64>, user: Option<&User>, encoder: &mut Encoder<'_>) {
     encoder.array(3 + usize::from(missing.is_some()));

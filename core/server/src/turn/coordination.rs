@@ -2,7 +2,6 @@
 
 use pinion_cluster::coordinator::{Finished, Job, Position, Rules};
 use pinion_cluster::exchange::outbound::After;
-use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::transaction::Transaction;
 use pinion_command::{
@@ -34,7 +33,7 @@ const PIPELINED_BYTES_MAX: usize = 16 << 20;
 const ISOLATED: CommandError<'static> =
     CommandError::Text("TRYAGAIN this node cannot reach a majority of the cluster: try another node");
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// Whether the commands that could always be split among groups run as transactions instead.
     pub(super) fn has_transactions(&self) -> bool {
         // A node that is joining does not know the level yet, and other nodes may run transactions.
@@ -62,7 +61,7 @@ impl<O: Owner> Core<O> {
         let gathering = self.sender().split(conn, command, keyed);
         // Only a member keeps the later writes of a connection back until its reads are answered.
         let may_repeat = !keyed.kind.writes() && self.cluster.peering.is_some();
-        if let Some(cluster_view) = self.owner.cluster_view().filter(|_| may_repeat).cloned() {
+        if may_repeat { let cluster_view = self.owner.cluster_view().clone();
             let (database, operation) = (self.databases(conn).selected, keyed.operation());
             let read = Box::new(SplitRead { cluster_view, database, operation });
             self.connections.router.gatherings.get_mut(gathering).split_read = Some(read);

@@ -5,7 +5,6 @@
 //! [`Sender`], and any other action to the admin handlers.
 
 use pinion_cluster::coordinator::Job;
-use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::routing::route::{key_of_read, key_of_write};
 use pinion_command::acl::Denied;
 use pinion_command::transaction::Transaction;
@@ -87,7 +86,7 @@ fn slot_of(action: &Action<'_>) -> Option<Slot> {
     }
 }
 
-impl<O: Owner> Server for Core<O> {
+impl Server for Core {
     #[inline]
     fn connections(&mut self) -> &mut Connections {
         &mut self.connections
@@ -136,7 +135,7 @@ impl<O: Owner> Server for Core<O> {
     }
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     #[inline]
     pub(super) fn resolve<'a>(&self, connection: &Connection, request: Request<'a>) -> Resolved<'a> {
         let resolved = resolve(request, &connection.session.client.identity);
@@ -218,7 +217,7 @@ impl<O: Owner> Core<O> {
 
     /// The feature level that is known to be in force.
     pub(super) fn level(&self) -> Level {
-        self.owner.cluster_view().map_or(Level(0), |cluster_view| cluster_view.level())
+        self.owner.cluster_view().level()
     }
 
     /// Whether feature level 1 is known to be in force.
@@ -229,7 +228,7 @@ impl<O: Owner> Core<O> {
     /// Fails while another member may be unable to decode operations (M1). On a lone node they
     /// wait in their group instead, because the level rises right after the start.
     pub(super) fn check_level(&self) -> Result<(), CommandError<'static>> {
-        let has_peers = || self.owner.members().is_some_and(|members| members.replicas.len() > 1);
+        let has_peers = || self.owner.cluster_members().replicas.len() > 1;
         if !self.has_operations() && has_peers() { Err(LEVEL_TOO_LOW) } else { Ok(()) }
     }
 

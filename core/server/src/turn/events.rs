@@ -1,7 +1,6 @@
 //! Passes each event of the inbox, and each message of a sibling core, to the part that handles it.
 
 use pinion_cluster::exchange::message::Message;
-use pinion_cluster::routing::owner::Owner;
 use pinion_mesh::blocking_job;
 use pinion_protocol::bus::Packet;
 use pinion_runtime::{Event, Inbox, Outbox, ReceiveEnd};
@@ -21,7 +20,7 @@ fn changes_in(event: Event, inbox: &Inbox) -> Option<(CoreId, &[u8])> {
     matches!(Packet::take(&mut &packet[..]), Some(Packet::Changes { .. })).then_some((from, packet))
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// Phases 1 and 2: handles the inbox, then the work that earlier turns left over.
     pub(super) fn take_in(&mut self, inbox: &Inbox, outbox: &mut Outbox) {
         let received_ticks = match inbox.received_at_ticks() {

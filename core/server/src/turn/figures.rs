@@ -1,7 +1,6 @@
 //! Collects this core's metrics for the admin port over several turns, because summarizing one
 //! histogram takes several microseconds.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_metrics::figures::{CommandFigures, CoreFigures, Distribution};
 use pinion_metrics::stages::STAGES;
 use pinion_metrics::stalls::CLASSES;
@@ -22,7 +21,7 @@ pub enum Draw {
     Commands(usize),
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// Puts the next part into `figures`; answers whether that was the last one.
     pub fn draw(&self, draw: &mut Draw, figures: &mut CoreFigures) -> bool {
         let per_micro = self.clock.ticks.per_micro();
@@ -67,9 +66,9 @@ impl<O: Owner> Core<O> {
             .codes()
             .map(|(code, count)| (code.to_owned(), count))
             .collect();
-        figures.ranges = self.owner.loads();
-        figures.replicas = self.owner.statuses(GroupId(0)..GroupId(u32::MAX));
-        figures.storage = self.owner.storage();
+        figures.ranges = self.owner.loads().collect();
+        figures.replicas = self.owner.statuses(GroupId(0)..GroupId(u32::MAX)).collect();
+        figures.storage = Storage::of(self.owner.engine());
         figures.stalls = CLASSES.map(|class| self.observer.stalls.of(class).count());
         true
     }

@@ -1,7 +1,6 @@
 //! Answers MGET and EXISTS in one step, if this core leads the groups of all their keys, or else without locks.
 
 use pinion_cluster::coordinator::Job;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::{Keyed, KeyedKind};
 use pinion_protocol::resp::Encoder;
 use pinion_runtime::ConnId;
@@ -21,7 +20,7 @@ fn is_short_read(keyed: &Keyed<'_>) -> bool {
     matches!(keyed.kind, KeyedKind::MGet | KeyedKind::Exists) && (2..=KEYS_MAX).contains(&keyed.len())
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// The job of a command whose keys are in several groups.
     pub(super) fn job_of_keyed(&self, conn: ConnId, keyed: &Keyed<'_>) -> Job {
         if !is_short_read(keyed) || self.level() < Level::LONG_MEMBERS {
@@ -47,7 +46,7 @@ impl<O: Owner> Core<O> {
         }
         let (mut reply, database) =
             (Vec::with_capacity(keys.len() * KEY_REPLY_BYTES), connection.session.client.database);
-        let (mut encoder, local) = (Encoder::new(&mut reply, connection.protocol()), self.owner.local()?);
+        let (mut encoder, local) = (Encoder::new(&mut reply, connection.protocol()), &mut self.owner);
         if keyed.kind == KeyedKind::Exists {
             let mut count = 0;
             local.read_together(&keys, &groups, database, &mut |row| {

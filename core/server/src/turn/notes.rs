@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use pinion_cluster::exchange::message;
-use pinion_cluster::routing::owner::Owner;
 use pinion_runtime::Outbox;
 use pinion_state::CoreId;
 use pinion_state::operation::transaction::{Nothing, Recall};
@@ -42,7 +41,7 @@ pub(super) fn take<'a, T: Argument<'a>>(input: &mut &'a [u8]) -> T {
     T::take(input).expect("a sibling core has encoded it")
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     #[inline]
     pub(super) fn send_notes(&mut self, outbox: &mut Outbox) {
         while let Some((core, group)) = self.connections.router.wanted_recalls.pop() {

@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use pinion_cluster::coordinator::{self, Job, Program};
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::transaction::{ReplyPlan, Transaction};
 use pinion_command::{
     Action, COUNT, CommandError, CommandId, KeyedKind, Local, PubSubAsk, ReadMode, Restore, ScriptAsk, Span,
@@ -141,7 +140,7 @@ fn written_bytes(command: CommandId, request: &Request<'_>) -> usize {
     request_bytes(request) + rows * (request.get(1).map_or(0, <[u8]>::len) + ROW_BYTES)
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// The run of a command that is not [private](is_private).
     #[inline(always)]
     fn run_of(&self, connection: &Connection, command: CommandId, action: &Action<'_>) -> Run {

@@ -1,6 +1,5 @@
 //! Dispatches the pub/sub commands and CLIENT TRACKING, and applies subscriber mode.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::{Action, CommandError, CommandId, Label, Local, PubSubAsk, Tracking};
 use pinion_protocol::bus::Space;
 use pinion_protocol::resp::Request;
@@ -11,11 +10,11 @@ use super::Core;
 use crate::connection::Flow;
 use crate::pubsub;
 
-impl<O: Owner> Core<O> {
+impl Core {
     #[inline]
     pub(super) const fn bus(&mut self) -> pubsub::Context<'_> {
         let Self { bus, connections, cluster, live, clock, owner, .. } = self;
-        pubsub::Context { bus, connections, cluster, live, clock, history: owner }
+        pubsub::Context { bus, connections, cluster, live, clock, groups: owner }
     }
 
     /// Looks at a command before it begins, while this core has a subscriber or a tracking client.

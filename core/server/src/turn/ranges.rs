@@ -1,7 +1,6 @@
 //! Follows the catalog: takes over new routes, and runs the requests again that old ones have misled.
 
 use pinion_cluster::coordinator::{Job, Position};
-use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::routing::route::{Owners, Routes};
 use pinion_command::transaction::Transaction;
 use pinion_io::Mono;
@@ -15,11 +14,12 @@ use crate::connection::router::Rerun;
 /// How often displaced requests look whether it is their turn, in milliseconds.
 const LOOK_MS: u64 = 1;
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// Takes over the routes of a new catalog. Call it before any request of the turn is routed.
     #[inline]
     pub(super) fn follow_catalog(&mut self) {
-        if let Some(routes) = self.owner.changed_routes(&mut self.catalog_changes) {
+        let seen = std::mem::replace(&mut self.catalog_changes, self.owner.catalog_changes());
+if seen != self.catalog_changes && let Some(catalog) = self.owner.catalog() { let routes = Routes::new(catalog, self.owner.layout());
             self.reroute(routes);
         }
     }

@@ -1,6 +1,5 @@
 //! Passes the requests of gateways to their groups.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::{CommandError, CommandId, Span};
 use pinion_runtime::ConnId;
 use pinion_state::operation::OperationBuf;
@@ -8,7 +7,7 @@ use pinion_state::operation::OperationBuf;
 use super::Core;
 use crate::connection::Flow;
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// Like any other operation, but never redirected and never answered by a follower.
     #[inline(never)]
     pub(super) fn records(&mut self, conn: ConnId, command: CommandId, operation: OperationBuf) -> Flow {

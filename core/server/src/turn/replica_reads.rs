@@ -3,7 +3,6 @@
 //! Only a read whose keys lie in one group goes there. Every other command takes its usual way.
 
 use pinion_cluster::exchange::outbound::After;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::transaction::Transaction;
 use pinion_command::{Action, CommandId, ReadMode, ReadsAsk, Span};
 use pinion_runtime::ConnId;
@@ -15,7 +14,7 @@ use super::retry::{Access, access_of};
 use crate::connection::Flow;
 use crate::connection::conn::{ReplicaReads, Way};
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// PINION READS and PINION TOKEN.
     #[cold]
     pub(super) fn reads(&mut self, conn: ConnId, command: CommandId, ask: ReadsAsk) -> Flow {
@@ -34,7 +33,7 @@ impl<O: Owner> Core<O> {
                 let router = &mut self.connections.router;
                 let slot = router.flights.start(None);
                 let index = router.flights.join(slot, waiter);
-                self.owner.issue_token(ReplyTo { core: self.settings.core, slot, index }, router);
+                self.owner.issue_token(ReplyTo { core: self.settings.core, slot, index });
                 return Flow::Next;
             }
             ReadsAsk::Choose(mode) => client.reads = Some(mode),

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_io::Mono;
 use pinion_metrics::board::Board;
 use pinion_metrics::figures::CoreFigures;
@@ -31,7 +30,7 @@ impl Reporter {
     }
 
     /// After a turn at `now`; `starting`: some group has not served yet.
-    pub fn after_turn<O: Owner>(&mut self, core: &Core<O>, starting: bool, now: Mono, outbox: &mut Outbox) {
+    pub fn after_turn(&mut self, core: &Core, starting: bool, now: Mono, outbox: &mut Outbox) {
         let asked = self.board.asked();
         if self.drawing.is_none() && asked > self.answered {
             self.drawing = Some((asked, Draw::default(), CoreFigures::default()));

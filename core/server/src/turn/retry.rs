@@ -1,6 +1,5 @@
 //! Delays the commands of a cluster member that a retry would otherwise reorder or fail.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::routing::route::key_of_write;
 use pinion_command::{Action, CommandError, CommandId, Label, TransactionAsk};
 use pinion_io::{Mono, planted};
@@ -71,7 +70,7 @@ fn conflicts(reads: &PendingReads, write: &Action<'_>) -> bool {
     }
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// What becomes of a command that must not begin now.
     #[inline(never)]
     pub(super) fn delay(

@@ -1,7 +1,6 @@
 //! Dispatches the commands on scripts and functions.
 
 use pinion_cluster::coordinator::Job;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::transaction::BlockCommand;
 use pinion_command::{CommandId, ScriptAsk, Span};
 use pinion_protocol::resp::Request;
@@ -16,7 +15,7 @@ use super::Core;
 use crate::connection::Flow;
 use crate::pubsub::Count;
 
-impl<O: Owner> Core<O> {
+impl Core {
     #[inline(never)]
     pub(super) fn script(
         &mut self,

@@ -10,7 +10,6 @@
 //! | the scripts that arrive on a core's own port stay | KEYS, FLUSHALL and the like cover the slots of that core |
 
 use pinion_cluster::coordinator::Position;
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::transaction::BlockCommand;
 use pinion_command::{Action, CommandId, Databases, ScriptAsk, resolve};
 use pinion_io::planted;
@@ -51,7 +50,7 @@ pub(super) fn follows_shipped(
     matches!(action, Action::Script(ScriptAsk::Run { .. })) && may_ship(connection, shipped_bytes, request)
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// The other core that should run a script now.
     pub(super) fn core_for_script(
         &self,

@@ -6,7 +6,6 @@
 //! 4. It exits when its groups are idle and it runs no job of a sibling, or after [`STOP_MILLIS_MAX`].
 
 use pinion_cluster::exchange::message;
-use pinion_cluster::routing::owner::Owner;
 use pinion_io::Mono;
 use pinion_runtime::{Exit, Outbox};
 use pinion_state::CoreId;
@@ -47,7 +46,7 @@ impl Shutdown {
     }
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// Takes the warning that another cluster claims this node's address, so that it may have to stop.
     pub fn take_claim_warning(&mut self) -> Option<String> {
         self.cluster.peering.as_mut()?.links.take_claim_warning()
@@ -55,8 +54,8 @@ impl<O: Owner> Core<O> {
 
     /// Advances a stop. Ends the core when the stop is complete, or when its disk has failed.
     pub(super) fn end_if_over(&mut self, outbox: &mut Outbox) {
-        if let Some(why) = self.owner.poisoned() {
-            self.owner.stop_helping();
+        if let Some(why) = self.owner.stopped().map(ToString::to_string).or_else(|| self.owner.retirement()) {
+            self.owner.engine().stop_helping();
             return outbox.finish(Exit::Poisoned(why));
         }
         let Some(began) = self.shutdown.began else { return };
@@ -79,7 +78,7 @@ impl<O: Owner> Core<O> {
         if over {
             self.exchange().leave_cluster(outbox);
         }
-        if (over && self.owner.is_idle() && self.owner.stop_helping())
+        if (over && self.owner.is_at_rest() && self.owner.engine().stop_helping())
             || stopping_nanos >= STOP_MILLIS_MAX * 1_000_000
         {
             outbox.finish(Exit::Stopped);

@@ -1,13 +1,12 @@
 //! Sends the requests for the chunks of streamed replies.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_state::Read;
 use pinion_state::operation::Encode;
 use pinion_wal::GroupId;
 
 use super::Core;
 
-impl<O: Owner> Core<O> {
+impl Core {
     #[cold]
     pub(super) fn request_chunks(&mut self) {
         let Self { exchange, cluster, connections, clock, .. } = self;

@@ -1,7 +1,6 @@
 //! Dispatches MULTI, EXEC, DISCARD, WATCH and UNWATCH, and queues the commands in between.
 
 use pinion_cluster::coordinator::{Job, Once};
-use pinion_cluster::routing::owner::Owner;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::acl::Denied;
 use pinion_command::transaction::{Block, BlockCommand, Execution, ReplyPlan, Transaction, lists_keys};
@@ -33,7 +32,7 @@ const fn is_flush(action: &Action<'_>) -> bool {
     matches!(action, Action::FlushAll | Action::FlushDb)
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     pub(super) fn transaction(&mut self, conn: ConnId, ask: TransactionAsk, request: Request<'_>) -> Flow {
         let transaction = self.connections.transaction(conn);
         let error = match (ask, transaction.is_some_and(Transaction::is_open)) {

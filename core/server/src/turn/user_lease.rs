@@ -3,7 +3,6 @@
 //! Valid logins and status reports go on. Other logins, commands on data and admin commands wait for the lease, for
 //! at most `request-timeout`.
 
-use pinion_cluster::routing::owner::Owner;
 use pinion_command::acl::{DEFAULT, shared};
 use pinion_command::{Action, ClientAsk, CommandError, CommandId, Label, Local, PubSubAsk};
 use pinion_io::Mono;
@@ -53,7 +52,7 @@ pub(super) struct UserLease {
 impl UserLease {
     pub fn next_deadline(&self, now: Mono, connections: &Connections) -> Option<Mono> {
         let poll = self.next_recheck.map(|_| now.plus_millis(POLL_MS));
-        poll.or(self.end.filter(|_| connections.has_parked_clients()))
+        poll.or(self.Some(end).filter(|_| connections.has_parked_clients()))
     }
 }
 
@@ -77,17 +76,17 @@ fn login_of<'a>(action: &Action<'_>, request: &Request<'a>) -> Option<(&'a [u8],
     request.get(at + 1).zip(request.get(at + 2))
 }
 
-impl<O: Owner> Core<O> {
+impl Core {
     /// Call it before the core looks at the users, because the lease covers only what was published before it.
     #[inline]
     pub(super) fn look_at_user_lease(&mut self, now: Mono) {
-        let end = self.owner.cluster_view().map(|cluster_view| cluster_view.accounts.lease_end());
-        let is_missing = end.is_some_and(|end| end <= now);
+        let end = self.owner.cluster_view().accounts.lease_end();
+let is_missing = end <= now;
         if is_missing && !self.user_lease.is_missing {
             self.connections.drain_listeners();
             self.connections.end_parked_waits();
         }
-        self.user_lease.end = end.filter(|end| !is_missing && end.0 < u64::MAX);
+        self.user_lease.end = Some(end).filter(|end| !is_missing && end.0 < u64::MAX);
         self.user_lease.is_missing = is_missing;
     }
 
@@ -104,10 +103,10 @@ impl<O: Owner> Core<O> {
     /// deleted. An operator can thus administer a node that has lost its majority.
     fn is_local_operator(&self, conn: ConnId) -> bool {
         let connection = self.connections.router.conns.get(conn);
-        connection.zip(self.owner.cluster_view()).is_some_and(|(connection, cluster_view)| {
+        connection.is_some_and(|connection| {
             let user = connection.session.client.identity.user();
             user.name() == DEFAULT && {
-                let own = shared::own_default_user(&cluster_view.accounts.files());
+                let own = shared::own_default_user(&self.owner.cluster_view().accounts.files());
                 own.is_enabled() && own.has_passwords_of(user)
             }
         })

@@ -6,7 +6,7 @@ use pinion_mesh::publish::Published;
 use super::*;
 
 /// The lines of CLIENT LIST with these arguments.
-fn list(host: &mut Host, client: ClientId, arguments: &str) -> Vec<String> {
+fn list(host: &mut Node, client: ClientId, arguments: &str) -> Vec<String> {
     let line = format!("CLIENT LIST{arguments}");
     let reply = call(host, client, &line, |reply| {
         let head = reply.iter().position(|&byte| byte == b'\n');
@@ -24,20 +24,20 @@ fn field<'a>(line: &'a str, name: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("{name} is missing in {line}"))
 }
 
-fn number_of(host: &mut Host, client: ClientId) -> String {
+fn number_of(host: &mut Node, client: ClientId) -> String {
     let reply = call(host, client, "CLIENT ID", |reply| reply.ends_with(b"\r\n"));
     reply.trim_start_matches(':').trim().to_owned()
 }
 
 /// Lets time pass, and no more than that: alone it would go on to the next deadline.
-fn let_pass(host: &mut Host, millis: u64) {
+fn let_pass(host: &mut Node, millis: u64) {
     host.pause(0, millis + 1);
     host.run_until(millis, |_| false);
 }
 
 #[test]
 fn clients_of_all_cores_are_listed() {
-    let mut host = memory_node(seed(80), 3, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(80), 3, 4, World::default(), |_| {});
     let clients = [host.connect(2), host.connect(0), host.connect(1), host.connect(2)];
     expect(&mut host, clients[0], &words("CLIENT SETNAME joe"), "+OK\r\n");
     let lines = ["CLIENT SETINFO LIB-NAME redis-rs", "client setinfo lib-ver 1.2", "CLIENT NO-EVICT on"];
@@ -67,7 +67,7 @@ fn clients_of_all_cores_are_listed() {
 
 #[test]
 fn a_client_is_killed_wherever_it_is() {
-    let mut host = memory_node(seed(81), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(81), 2, 4, World::default(), |_| {});
     let clients: Vec<_> = (0..6).map(|number| host.connect(number % 2)).collect();
     let (asking, others) = (clients[0], &clients[1..]);
     let addresses: Vec<String> =
@@ -94,7 +94,7 @@ fn a_client_is_killed_wherever_it_is() {
 
 #[test]
 fn a_pause_holds_back_the_commands_of_all_cores() {
-    let mut host = memory_node(seed(82), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(82), 2, 4, World::default(), |_| {});
     let (asking, other, third) = (host.connect(0), host.connect(1), host.connect(0));
     expect(&mut host, asking, &words("CLIENT PAUSE 500 WRITE"), "+OK\r\n");
     // Reads go on; a write waits, and what stands behind it.
@@ -127,7 +127,7 @@ fn a_pause_holds_back_the_commands_of_all_cores() {
 /// A client that goes while its command waits leaves nothing behind, and a stop does not wait for the end of a pause.
 #[test]
 fn clients_that_wait_may_go() {
-    let mut host = memory_node(seed(83), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(83), 2, 4, World::default(), |_| {});
     let clients: Vec<_> = (0..6).map(|number| host.connect(number % 2)).collect();
     expect(&mut host, clients[0], &words("CLIENT PAUSE 600000 WRITE"), "+OK\r\n");
     for &client in &clients[1..4] {
@@ -136,7 +136,7 @@ fn clients_that_wait_may_go() {
     for &client in &clients[4..] {
         host.send(client, &["WAIT 1 0", "PING"].map(words).concat());
     }
-    let blocked = |host: &Host| host.machines().map(|core| core.counters().clients_blocked).sum::<u64>();
+    let blocked = |host: &Node| host.machines().map(|core| core.counters().clients_blocked).sum::<u64>();
     assert!(host.run_until(MILLIS, |host| blocked(host) == 5));
     host.vanish(clients[1]);
     host.vanish(clients[4]);
@@ -154,7 +154,7 @@ fn clients_that_wait_may_go() {
 
 #[test]
 fn wait_takes_its_time_without_holding_up_others() {
-    let mut host = memory_node(seed(84), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(84), 2, 4, World::default(), |_| {});
     let (waiting, other) = (host.connect(0), host.connect(0));
     expect(
         &mut host,
@@ -189,7 +189,7 @@ fn wait_takes_its_time_without_holding_up_others() {
 /// As the oracle does it, also for replies that come from other cores and out of turn.
 #[test]
 fn a_client_chooses_which_replies_it_gets() {
-    let mut host = memory_node(seed(85), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(85), 2, 4, World::default(), |_| {});
     let client = host.connect(0);
     for (lines, expected) in [
         ("CLIENT REPLY SKIP;SET a 1;GET a", "$1\r\n1\r\n"),
@@ -211,7 +211,7 @@ fn a_client_chooses_which_replies_it_gets() {
 }
 
 /// What a monitor was shown so far, without times.
-fn shown(host: &mut Host, monitor: ClientId) -> Vec<String> {
+fn shown(host: &mut Node, monitor: ClientId) -> Vec<String> {
     host.run_until(20, |_| false);
     let text = String::from_utf8(host.take_received(monitor)).expect("lines are text");
     text.lines()
@@ -225,7 +225,7 @@ fn shown(host: &mut Host, monitor: ClientId) -> Vec<String> {
 /// O6: what all cores carry out is shown on every core that has a monitor, without secrets.
 #[test]
 fn monitors_see_what_clients_of_all_cores_send() {
-    let mut host = memory_node(seed(86), 3, 4, World::default(), |settings| {
+    let mut host = plain_node(seed(86), 3, 4, World::default(), |settings| {
         settings.users = Published::new(Users::new(Some(b"open sesame")));
     });
     let clients = [0, 1, 2, 0, 2].map(|core| host.connect(core));
@@ -260,7 +260,7 @@ fn monitors_see_what_clients_of_all_cores_send() {
     assert_eq!(shown(&mut host, far), ["+RESET"]);
     host.vanish(monitor);
     host.run_until(20, |_| false);
-    let hash = |host: &Host| host.machines().map(|core| core.counters().output_bytes).sum::<u64>();
+    let hash = |host: &Node| host.machines().map(|core| core.counters().output_bytes).sum::<u64>();
     let before = hash(&host);
     expect(&mut host, two, &words("GET k"), "$1\r\nv\r\n");
     assert_eq!(hash(&host) - before, 7, "lines are sent to nobody");
@@ -271,7 +271,7 @@ fn monitors_see_what_clients_of_all_cores_send() {
 /// What a client is owed comes before the lines that it asked for.
 #[test]
 fn lines_do_not_overtake_replies() {
-    let mut host = memory_node(seed(89), 3, 6, World::default(), |_| {});
+    let mut host = plain_node(seed(89), 3, 6, World::default(), |_| {});
     let (client, other) = (connect_relaxed(&mut host, 0), host.connect(1));
     let sets: Vec<u8> = (0..20).flat_map(|key| words(&format!("SET key:{key} v"))).collect();
     host.send(client, &[sets, words("MONITOR")].concat());
@@ -286,7 +286,7 @@ fn lines_do_not_overtake_replies() {
 /// A time that nobody lives to see keeps no core awake.
 #[test]
 fn a_wait_may_be_as_long_as_a_number_says() {
-    let mut host = memory_node(seed(90), 1, 2, World::default(), |_| {});
+    let mut host = plain_node(seed(90), 1, 2, World::default(), |_| {});
     let client = host.connect(0);
     host.send(client, &words("WAIT 1 9223372036854775807"));
     assert!(!host.run_until(10_000, |host| !host.received(client).is_empty()));
@@ -298,7 +298,7 @@ fn a_wait_may_be_as_long_as_a_number_says() {
 /// O1: a monitor that takes nothing is closed when too much waits for it; others see everything.
 #[test]
 fn a_monitor_that_takes_nothing_is_closed() {
-    let mut host = memory_node(seed(87), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(87), 2, 4, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1)];
     let [dead, good] = [host.connect(1), host.connect(1)];
     for monitor in [dead, good] {
@@ -325,7 +325,7 @@ fn a_monitor_that_takes_nothing_is_closed() {
 #[test]
 fn a_long_list_holds_nobody_up() {
     let world = World { network_micros_max: 0, ..World::default() };
-    let mut host = memory_node(seed(90), 2, 4, world, |_| {});
+    let mut host = plain_node(seed(90), 2, 4, world, |_| {});
     let clients: Vec<_> = (0..3_000).map(|number| host.connect(number % 2)).collect();
     host.run_until(10, |_| false);
     let (asking, other) = (clients[0], clients[2]);

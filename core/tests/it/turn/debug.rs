@@ -14,7 +14,7 @@ const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.\r\n"
 fn above_maxmemory_commands_that_add_are_refused() {
     let shown = [("maxmemory".to_owned(), "0".to_owned())].into();
     let live = Published::new(Live { shown, ..Live::default() });
-    let mut host = memory_node(seed(91), 2, 4, World::default(), |settings| settings.live = live.clone());
+    let mut host = plain_node(seed(91), 2, 4, World::default(), |settings| settings.live = live.clone());
     let clients = [host.connect(0), host.connect(1)];
     expect(&mut host, clients[0], &words("SET k v"), "+OK\r\n");
     let lines = ["CONFIG SET maxmemory 1kb", "SET k w", "CONFIG GET maxmemory"].map(words).concat();
@@ -47,7 +47,7 @@ fn above_maxmemory_commands_that_add_are_refused() {
 
 #[test]
 fn memory_tells_what_is_held() {
-    let mut host = memory_node(seed(92), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(92), 2, 4, World::default(), |_| {});
     let client = host.connect(1);
     expect(&mut host, client, &words("MEMORY USAGE k SAMPLES"), "-ERR syntax error\r\n");
     expect(&mut host, client, &words("MEMORY PURGE"), "-ERR the simulator has no files\r\n");
@@ -63,7 +63,7 @@ fn memory_tells_what_is_held() {
 fn debug_is_refused_unless_it_is_allowed() {
     for (access, allowed) in [(DebugAccess::No, false), (DebugAccess::Local, true), (DebugAccess::Yes, true)]
     {
-        let mut host = memory_node(seed(93), 1, 1, World::default(), |settings| settings.debug = access);
+        let mut host = plain_node(seed(93), 1, 1, World::default(), |settings| settings.debug = access);
         let client = host.connect(0);
         let reply = call(&mut host, client, "DEBUG ERROR ouch", |reply| reply.ends_with(b"\r\n"));
         assert_eq!(reply == "-ouch\r\n", allowed, "{access:?}: {reply}");
@@ -75,7 +75,7 @@ fn debug_is_refused_unless_it_is_allowed() {
 #[test]
 fn who_sleeps_sleeps_alone() {
     let debug = |settings: &mut Settings| settings.debug = DebugAccess::Yes;
-    let mut host = memory_node(seed(94), 1, 2, World::default(), debug);
+    let mut host = plain_node(seed(94), 1, 2, World::default(), debug);
     let (asleep, awake) = (host.connect(0), host.connect(0));
     host.send(asleep, &["DEBUG SLEEP 0.5", "PING"].map(words).concat());
     assert!(!host.run_until(450, |host| !host.received(asleep).is_empty()), "it did not sleep");
@@ -122,7 +122,7 @@ fn expired_keys_stay_while_nobody_looks_for_them() {
 
 #[test]
 fn pinion_help_lists_the_subcommands() {
-    let mut host = memory_node(seed(75), 1, 1, World::default(), |_| {});
+    let mut host = plain_node(seed(75), 1, 1, World::default(), |_| {});
     let client = host.connect(0);
     let help = call(&mut host, client, "PINION HELP", |reply| reply.ends_with(b"Lists the subcommands.\r\n"));
     assert!(help.contains("+FLUSH\r\n+    Flush the memtables") && help.contains("+STORAGE\r\n"), "{help}");

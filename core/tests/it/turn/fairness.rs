@@ -15,15 +15,15 @@ fn at_once() -> World {
     World { network_micros_max: 0, mesh_micros_max: 0, receive_bytes_max: 1 << 20, ..World::default() }
 }
 
-fn set_long_value(host: &mut Host) {
+fn set_long_value(host: &mut Node) {
     let writer = host.connect(0);
     expect(host, writer, &request(&[b"SET", b"long", &vec![b'v'; LONG_BYTES]]), "+OK\r\n");
     expect(host, writer, &words("SET short 1"), "+OK\r\n");
 }
 
 /// Runs until `done`; answers the most commands and the most reply bytes of one turn of a core.
-fn most_of_a_turn(host: &mut Host, core: usize, mut done: impl FnMut(&mut Host) -> bool) -> (usize, usize) {
-    let counted = |host: &Host| {
+fn most_of_a_turn(host: &mut Node, core: usize, mut done: impl FnMut(&mut Node) -> bool) -> (usize, usize) {
+    let counted = |host: &Node| {
         let counters = host.machines().nth(core).expect("there is such a core").counters();
         (counters.commands as usize, counters.output_bytes as usize)
     };
@@ -43,7 +43,7 @@ fn most_of_a_turn(host: &mut Host, core: usize, mut done: impl FnMut(&mut Host) 
 fn a_turn_copies_so_many_bytes_at_most() {
     // On two cores the value is on one of them: once its clients are there, and once on the other.
     for (cores, at) in [(1, 0), (2, 0), (2, 1)] {
-        let mut host = memory_node(seed(81), cores, u32::from(cores), at_once(), |_| {});
+        let mut host = plain_node(seed(81), cores, u32::from(cores), at_once(), |_| {});
         set_long_value(&mut host);
         let clients: Vec<_> = (0..100).map(|_| host.connect(at)).collect();
         // At first nobody knows what they ask for; then it is expected of them.
@@ -67,7 +67,7 @@ fn a_turn_copies_so_many_bytes_at_most() {
 /// O5: long pipelines of many are taken in piece by piece, and each keeps its order.
 #[test]
 fn a_turn_takes_in_so_many_commands_at_most() {
-    let mut host = memory_node(seed(82), 2, 4, at_once(), |_| {});
+    let mut host = plain_node(seed(82), 2, 4, at_once(), |_| {});
     let clients: Vec<_> = (0..20).map(|_| host.connect(0)).collect();
     let pipeline: Vec<u8> = (0..2_000).flat_map(|number| words(&format!("ECHO {number}"))).collect();
     let expected: String = (0..2_000).map(|n| format!("${}\r\n{n}\r\n", n.to_string().len())).collect();
@@ -87,7 +87,7 @@ fn a_turn_takes_in_so_many_commands_at_most() {
 /// What every core is asked about counts as many commands.
 #[test]
 fn a_turn_takes_in_few_reports() {
-    let mut host = memory_node(seed(85), 1, 4, at_once(), |_| {});
+    let mut host = plain_node(seed(85), 1, 4, at_once(), |_| {});
     let client = host.connect(0);
     host.send(client, &words("PINION STAGES RESET").repeat(100));
     let expected = "+OK\r\n".repeat(100);
@@ -107,7 +107,7 @@ fn a_turn_carries_out_few_scans_of_bits() {
     let (expected, mut before, mut most) = (":0\r\n".repeat(400), 0, 0);
     assert!(node.run_until(MILLIS, |node| {
         let reads =
-            node.machines().flat_map(|core| Owner::loads(core.owner())).map(|range| range.load.reads).sum();
+            node.machines().flat_map(|core| core.owner().loads()).map(|range| range.load.reads).sum();
         most = u64::max(most, reads - std::mem::replace(&mut before, reads));
         clients.iter().all(|&client| node.received(client) == expected.as_bytes())
     }));
@@ -120,7 +120,7 @@ fn a_turn_carries_out_few_scans_of_bits() {
 fn a_short_request_does_not_wait_for_long_ones() {
     // On two cores the values are on one of them: once its clients are there, and once on the other.
     for (cores, at) in [(1, 0), (2, 0), (2, 1)] {
-        let mut host = memory_node(seed(83), cores, u32::from(cores), at_once(), |_| {});
+        let mut host = plain_node(seed(83), cores, u32::from(cores), at_once(), |_| {});
         set_long_value(&mut host);
         let greedy: Vec<_> = (0..50).map(|_| host.connect(at)).collect();
         let modest = host.connect(at);
@@ -130,7 +130,7 @@ fn a_short_request_does_not_wait_for_long_ones() {
             host.run_until(MILLIS, |host| greedy.iter().any(|&client| !host.received(client).is_empty()))
         );
         let received =
-            |host: &Host| greedy.iter().map(|&client| host.received(client).len()).collect::<Vec<_>>();
+            |host: &Node| greedy.iter().map(|&client| host.received(client).len()).collect::<Vec<_>>();
         let mut most_turns = 0;
         while received(&host).contains(&0) {
             let before = host.turns();
@@ -154,7 +154,7 @@ fn a_short_request_does_not_wait_for_long_ones() {
 #[test]
 fn pipelines_that_are_cut_short_see_their_own_writes_in_order() {
     for cores in [1, 2] {
-        let mut host = memory_node(seed(84), cores, 4, at_once(), |_| {});
+        let mut host = plain_node(seed(84), cores, 4, at_once(), |_| {});
         set_long_value(&mut host);
         let clients: Vec<_> = (0..8).map(|_| host.connect(0)).collect();
         let (mut pipelines, mut expected) = (vec![Vec::new(); 8], vec![Vec::new(); 8]);

@@ -46,7 +46,7 @@ fn slow(kind: OpKind, path_part: &str, for_ever: bool) -> Faults {
     Faults { rules: vec![rule], ..Faults::default() }
 }
 
-fn samples<O: Owner>(host: &SimHost<Core<O>>) -> Vec<Sample> {
+fn samples(host: &Node) -> Vec<Sample> {
     host.machines().map(Core::sample).collect()
 }
 
@@ -137,7 +137,7 @@ fn an_apply_that_waits_for_the_disk_is_told_as_apply() {
 /// A core that gets no CPU for 20 ms has a stall of that class; its sibling has none.
 #[test]
 fn a_core_without_a_cpu_is_told_as_such() {
-    let mut host = memory_node(seed(54), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(54), 2, 4, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1)];
     for client in clients {
         expect(&mut host, client, &words("SET a 1"), "+OK\r\n");
@@ -228,7 +228,7 @@ fn a_client_that_takes_nothing_is_named() {
 /// By command, the stages sum to the whole, as they do over all commands.
 #[test]
 fn stages_of_each_command_sum_to_its_whole() {
-    let mut host = memory_node(seed(56), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(56), 2, 4, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1)];
     for number in 0..100 {
         for client in clients {
@@ -253,7 +253,7 @@ fn stages_of_each_command_sum_to_its_whole() {
 /// PINION LATENCY answers for every core, in nanoseconds, and for the families that were asked for.
 #[test]
 fn pinion_latency_answers_for_all_cores() {
-    let mut host = memory_node(seed(57), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(57), 2, 4, World::default(), |_| {});
     let client = host.connect(1);
     expect(&mut host, client, &words("SET a 1"), "+OK\r\n");
     let whole = |reply: &[u8]| {
@@ -301,33 +301,28 @@ fn clients_wait_for_what_stages_name() {
     assert!(node.machines().all(|core| core.stages().displaced_ticks() == 0));
 }
 
-fn core_with(tasks: Tasks, ticks: Rc<SimTicks>) -> Core<MemoryGroups> {
-    let layout = Layout::found(&Wanted {
-        cores: 1,
-        groups: Some(1),
-        bootstrap: Bootstrap::alone(ClusterId(1), NodeId(1)),
-    });
-    let groups = MemoryGroups::new(60, layout.groups_on(CoreId(0)));
-    let settings = Rc::new(Settings::new(CoreId(0), 1, NodeId(1)));
-    Core::new(settings, Routes::of(&layout), groups, tasks, ticks)
+/// An idle node with one core, and the spawner of its tasks.
+fn idle_node() -> (Node, Spawner) {
+    let mut node = plain_node(seed(60), 1, 1, World::default(), |_| {});
+    node.run_until(100, |_| false);
+    let spawner = node.machine_mut(0).owner().spawner().clone();
+    (node, spawner)
 }
 
 /// O4: a request that comes to an idle core waits little for the background, which still gets its time behind a long turn.
 #[test]
 fn background_slices_are_short_but_behind_a_long_turn() {
-    let ticks = Rc::new(SimTicks::new());
-    let tasks = Tasks::new(ticks.clone());
-    let (spawner, of_task) = (tasks.spawner(), ticks.clone());
+    let (mut node, spawner) = idle_node();
+let (now, ticks, of_task) = (node.now(), node.ticks().clone(), node.ticks().clone());
     spawner.spawn(Class::Raft, async move { of_task.set(Mono(of_task.peek()).plus_micros(300)) });
-    tasks.spawner().spawn(Class::Background, async move {
-        loop {
+    spawner.clone().spawn(Class::Background, async move { loop {
             spawner.pace().await;
         }
     });
-    let (mut core, mut outbox) = (core_with(tasks, ticks.clone()), Outbox::new());
+    let (core, mut outbox) = (node.machine_mut(0), Outbox::new());
     let micros = [true, false, true].map(|is_behind_turn| {
         if is_behind_turn {
-            core.turn(Now { mono: Mono(1_000_000), wall_ms: 1 }, &mut Inbox::new(), &mut outbox);
+            core.turn(now, &mut Inbox::new(), &mut outbox);
         }
         let from = ticks.peek();
         core.background(&mut outbox);
@@ -339,18 +334,17 @@ fn background_slices_are_short_but_behind_a_long_turn() {
 /// What nobody waits for begins when the replies of the turn have left: no reply waits for it without a name.
 #[test]
 fn replies_leave_before_background_work_begins() {
-    let ticks = Rc::new(SimTicks::new());
-    let tasks = Tasks::new(ticks.clone());
-    let begun = Rc::new(Cell::new(false));
+    let (mut node, spawner) = idle_node();
+let begun = Rc::new(Cell::new(false));
     let of_task = begun.clone();
-    tasks.spawner().spawn(Class::Background, async move { of_task.set(true) });
-    let mut core = core_with(tasks, ticks);
+    spawner.spawn(Class::Background, async move { of_task.set(true) });
+    let (now, core) = (node.now(), node.machine_mut(0));
     let (mut inbox, mut outbox) = (Inbox::new(), Outbox::new());
     let conn = ConnId { slot: 0, generation: 0 };
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], 6379)).into();
     inbox.push(Event::Accepted { conn, peer: address, local: address });
     inbox.push_received(conn, b"PING\r\n");
-    core.turn(Now { mono: Mono(1_000_000), wall_ms: 1 }, &mut inbox, &mut outbox);
+    core.turn(now, &mut inbox, &mut outbox);
     let left: Vec<Action> = outbox.drain().collect();
     assert_eq!(left, [Action::Send(conn, b"+PONG\r\n".to_vec())]);
     assert!(!begun.get(), "the reply waited for work of the background");
@@ -364,7 +358,7 @@ fn replies_leave_before_background_work_begins() {
 fn what_began_while_nothing_was_measured_is_counted_only() {
     let shown = BTreeMap::from([("latency-tracking".to_owned(), "yes".to_owned())]);
     let live = Published::new(Live { shown, ..Live::default() });
-    let mut host = memory_node(seed(59), 2, 4, World::default(), |settings| settings.live = live.clone());
+    let mut host = plain_node(seed(59), 2, 4, World::default(), |settings| settings.live = live.clone());
     let clients = [host.connect(0), host.connect(1)];
     expect(&mut host, clients[0], &words("CONFIG SET latency-tracking no"), "+OK\r\n");
     expect(&mut host, clients[0], &words("PINION STAGES RESET"), "+OK\r\n");
@@ -376,15 +370,11 @@ fn what_began_while_nothing_was_measured_is_counted_only() {
         assert!(core.sample().series.iter().all(|series| series.count == 0), "{:?}", core.sample());
     }
     // Writes are under way while it is switched on again.
-    for core in 0..2 {
-        host.machine_mut(core).owner_mut().held = true;
-    }
+    slow_down_disk(&mut host, 100);
     host.send(clients[0], &(0..20).flat_map(|n| words(&format!("SET k{n} w"))).collect::<Vec<_>>());
     host.run_until(20, |_| false);
     expect(&mut host, clients[1], &words("CONFIG SET latency-tracking yes"), "+OK\r\n");
-    for core in 0..2 {
-        host.machine_mut(core).owner_mut().held = false;
-    }
+    slow_down_disk(&mut host, 0);
     // The next request wakes the cores.
     host.send(clients[0], &words("GET k1"));
     host.send(clients[1], &words("GET k2"));

@@ -6,8 +6,8 @@ const BUDGET_BYTES: u64 = 1 << 20;
 const VALUE_BYTES: usize = 2 << 20;
 
 /// A node whose budgets are smaller than one value, with `groups` groups on `cores` cores.
-fn small_node(seed: u64, cores: u16, groups: u32) -> Host {
-    memory_node(seed, cores, groups, World::default(), |settings| {
+fn small_node(seed: u64, cores: u16, groups: u32) -> Node {
+    plain_node(seed, cores, groups, World::default(), |settings| {
         let budget = || Budget::shared(BUDGET_BYTES, cores.into()).with_overdraft();
         settings.budgets.partial_commands = budget();
         settings.budgets.proposals = budget();
@@ -24,7 +24,7 @@ fn bulk() -> String {
 }
 
 /// Sends bytes, lets a second pass, and returns what the client has received.
-fn exchange(host: &mut Host, client: ClientId, sent: &[u8]) -> String {
+fn exchange(host: &mut Node, client: ClientId, sent: &[u8]) -> String {
     host.send(client, sent);
     host.run_until(1_000, |_| false);
     host.machines().for_each(Core::check);

@@ -25,7 +25,7 @@ fn pipeline_of_one_key() {
 }
 
 fn pipeline_over_all_cores() {
-    let mut host = memory_node(seed(42), 3, 6, World::default(), |_| {});
+    let mut host = plain_node(seed(42), 3, 6, World::default(), |_| {});
     let client = connect_relaxed(&mut host, 0);
     let pipeline: Vec<u8> =
         (0..30).flat_map(|number| words(&format!("INCRBY key:{number} {number}"))).collect();
@@ -105,7 +105,7 @@ fn bugs_of_a_server_are_caught() {
 #[test]
 fn a_core_kept_busy_is_caught_and_named() {
     plant("core-kept-busy");
-    let mut host = memory_node(seed(43), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(43), 2, 4, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1)];
     for number in 0..8 {
         expect(&mut host, clients[1], &words(&format!("SET k{number} 1")), "+OK\r\n");

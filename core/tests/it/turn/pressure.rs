@@ -7,7 +7,7 @@ use super::*;
 /// O1: a client that does not read is not read from; when it reads again, every reply comes, in order.
 #[test]
 fn a_slow_reader_stops_being_read_from_and_loses_nothing() {
-    let mut host = memory_node(seed(11), 1, 2, World::default(), |_| {});
+    let mut host = plain_node(seed(11), 1, 2, World::default(), |_| {});
     let client = host.connect(0);
     let value = vec![b'v'; 64 << 10];
     expect(&mut host, client, &request(&[b"SET", b"k", &value]), "+OK\r\n");
@@ -32,7 +32,7 @@ fn a_slow_reader_stops_being_read_from_and_loses_nothing() {
 #[test]
 fn replies_beyond_the_budget_are_typed_errors() {
     let budget = 1 << 20;
-    let mut host = memory_node(seed(12), 1, 2, World::default(), |settings| {
+    let mut host = plain_node(seed(12), 1, 2, World::default(), |settings| {
         settings.budgets.send_buffers = Budget::fixed(budget)
     });
     let writer = host.connect(0);
@@ -61,7 +61,7 @@ fn replies_beyond_the_budget_are_typed_errors() {
 #[test]
 fn who_takes_nothing_is_closed_when_others_are_refused() {
     let budget = 1 << 20;
-    let mut host = memory_node(seed(13), 1, 2, World::default(), |settings| {
+    let mut host = plain_node(seed(13), 1, 2, World::default(), |settings| {
         settings.budgets.send_buffers = Budget::fixed(budget)
     });
     let writer = host.connect(0);
@@ -86,7 +86,7 @@ fn who_takes_nothing_is_closed_when_others_are_refused() {
 }
 
 /// Whether a value is answered within two minutes, by a server that may refuse it at first.
-fn is_answered_in_time(host: &mut Host, client: ClientId, line: &str) -> bool {
+fn is_answered_in_time(host: &mut Node, client: ClientId, line: &str) -> bool {
     (0..40).any(|_| {
         host.pause(0, 1_000);
         host.send(client, &words(line));
@@ -102,7 +102,7 @@ fn is_answered_in_time(host: &mut Host, client: ClientId, line: &str) -> bool {
 #[test]
 fn who_takes_nothing_is_closed_for_a_reply_that_is_larger() {
     for line in ["GET large", "MGET large"] {
-        let mut host = memory_node(seed(20), 1, 2, World::default(), |settings| {
+        let mut host = plain_node(seed(20), 1, 2, World::default(), |settings| {
             settings.budgets.send_buffers = Budget::fixed(1 << 20)
         });
         let (dead, reader) = (host.connect(0), host.connect(0));
@@ -123,7 +123,7 @@ fn who_takes_nothing_is_closed_for_a_reply_that_is_larger() {
 /// O5: only so many of those who take nothing are closed as the others need memory.
 #[test]
 fn who_holds_little_is_not_closed_beside_who_holds_much() {
-    let mut host = memory_node(seed(22), 1, 2, World::default(), |settings| {
+    let mut host = plain_node(seed(22), 1, 2, World::default(), |settings| {
         settings.budgets.send_buffers = Budget::fixed(1 << 20)
     });
     let reader = host.connect(0);
@@ -153,7 +153,7 @@ fn who_holds_little_is_not_closed_beside_who_holds_much() {
 /// O5: who takes nothing is closed when replies of another core are refused for it, also on a core with nothing else to do.
 #[test]
 fn who_takes_nothing_is_closed_for_another_core() {
-    let mut host = memory_node(seed(23), 2, 4, World::default(), |settings| {
+    let mut host = plain_node(seed(23), 2, 4, World::default(), |settings| {
         settings.budgets.send_buffers = Budget::shared(4 << 20, 2);
     });
     let reader = host.connect(0);
@@ -184,7 +184,7 @@ fn reports_that_nobody_takes_stay_within_the_budget() {
     let budget = 1 << 20;
     for cores in [1, 2] {
         let world = World { network_micros_max: 0, receive_bytes_max: 1 << 20, ..World::default() };
-        let mut host = memory_node(seed(21), cores, 2, world, |settings| {
+        let mut host = plain_node(seed(21), cores, 2, world, |settings| {
             settings.budgets.send_buffers = Budget::fixed(budget)
         });
         let clients: Vec<_> = (0..20).map(|_| host.connect(0)).collect();
@@ -210,7 +210,7 @@ fn reports_that_nobody_takes_stay_within_the_budget() {
 /// O1: what cores answer for a report is held within the budget too, however many are asked for at once.
 #[test]
 fn reports_in_the_making_stay_within_the_budget() {
-    let mut host = memory_node(seed(27), 2, 2, World::default(), |settings| {
+    let mut host = plain_node(seed(27), 2, 2, World::default(), |settings| {
         settings.budgets.send_buffers = Budget::fixed(1 << 20);
     });
     let client = host.connect(0);
@@ -230,7 +230,7 @@ fn reports_in_the_making_stay_within_the_budget() {
 /// O1: what a client may leave with the server beside its data, or have repeated to it, is short.
 #[test]
 fn names_and_quoted_options_are_short() {
-    let mut host = memory_node(seed(19), 1, 1, World::default(), |_| {});
+    let mut host = plain_node(seed(19), 1, 1, World::default(), |_| {});
     let client = host.connect(0);
     let long = vec![b'x'; 100_000];
     expect(&mut host, client, &request(&[b"CLIENT", b"SETNAME", &long[..1024]]), "+OK\r\n");
@@ -244,7 +244,7 @@ fn names_and_quoted_options_are_short() {
 #[test]
 fn arrays_beyond_the_budget_are_refused_whole() {
     for (cores, groups) in [(1, 1), (2, 4)] {
-        let mut host = memory_node(seed(18), cores, groups, World::default(), |settings| {
+        let mut host = plain_node(seed(18), cores, groups, World::default(), |settings| {
             settings.budgets.send_buffers = Budget::fixed(300_000);
         });
         let client = host.connect(0);
@@ -265,18 +265,19 @@ fn arrays_beyond_the_budget_are_refused_whole() {
 /// O5: more writes than a group takes are answered with a typed, retryable error, each in its place.
 #[test]
 fn overload_is_answered_in_place_with_a_typed_error() {
-    let mut host = memory_node(seed(13), 1, 1, World::default(), |_| {});
+let mut host = plain_node(seed(13), 1, 1, World::default(), |settings| settings.budgets.proposals = Budget::fixed(4 << 20));
     let clients: Vec<_> = (0..4).map(|_| connect_relaxed(&mut host, 0)).collect();
-    host.machine_mut(0).owner_mut().held = true;
+    slow_down_disk(&mut host, 400);
     let value = vec![b'v'; 512 << 10];
     for &client in &clients {
         let set = request(&[b"SET", b"k", &value]);
         host.send(client, &[set.repeat(4), words("PING")].concat());
     }
     host.run_until(500, |_| false);
-    host.machine_mut(0).owner_mut().held = false;
+    slow_down_disk(&mut host, 0);
     for &client in &clients {
-        // Anything that arrives lets the group go on.
+        
+
         host.send(client, &words("PING"));
     }
     host.run_until(500, |_| false);
@@ -297,7 +298,7 @@ fn overload_is_answered_in_place_with_a_typed_error() {
 #[test]
 fn a_pipeline_longer_than_the_ring_is_answered_whole() {
     let mut host =
-        memory_node(seed(14), 2, 4, World { receive_bytes_max: 1 << 20, ..World::default() }, |_| {});
+        plain_node(seed(14), 2, 4, World { receive_bytes_max: 1 << 20, ..World::default() }, |_| {});
     let client = host.connect(0);
     let count = 3 * pinion_server::connection::conn::PENDING_REPLIES_MAX;
     let pipeline: Vec<u8> =
@@ -309,7 +310,7 @@ fn a_pipeline_longer_than_the_ring_is_answered_whole() {
 /// O1: incomplete commands beyond the budget end their connection with a typed error.
 #[test]
 fn incomplete_commands_are_bounded_together() {
-    let mut host = memory_node(seed(15), 1, 1, World::default(), |settings| {
+    let mut host = plain_node(seed(15), 1, 1, World::default(), |settings| {
         settings.budgets.partial_commands = Budget::fixed(1 << 20)
     });
     let clients: Vec<_> = (0..8).map(|_| host.connect(0)).collect();
@@ -330,7 +331,7 @@ fn incomplete_commands_are_bounded_together() {
 /// A stop answers what is in flight, closes every connection and ends every core.
 #[test]
 fn a_stop_answers_what_is_in_flight() {
-    let mut host = memory_node(seed(16), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(16), 2, 4, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1)];
     for client in clients {
         host.send(client, &["SET a 1", "SET b 2", "GET a"].map(words).concat());
@@ -348,7 +349,7 @@ fn a_stop_answers_what_is_in_flight() {
 /// O6: with a password, nothing but the handshake is allowed before it is given.
 #[test]
 fn a_password_stands_before_every_command() {
-    let mut host = memory_node(seed(17), 1, 2, World::default(), |settings| {
+    let mut host = plain_node(seed(17), 1, 2, World::default(), |settings| {
         settings.users = Published::new(Users::new(Some(b"secret")))
     });
     let client = host.connect(0);
@@ -364,7 +365,7 @@ fn a_password_stands_before_every_command() {
 #[test]
 fn replies_to_a_broken_connection_are_dropped() {
     for seed in seed(19)..seed(19) + 20 {
-        let mut host = memory_node(seed, 2, 4, World::default(), |_| {});
+        let mut host = plain_node(seed, 2, 4, World::default(), |_| {});
         let client = host.connect(0);
         // The host takes its time to close what the client does not read.
         host.set_reading(client, false);
@@ -381,7 +382,7 @@ fn replies_to_a_broken_connection_are_dropped() {
 /// O1: a connection that is owed nothing holds no buffer, neither for replies nor for requests, whatever it did before.
 #[test]
 fn an_idle_connection_holds_no_buffer() {
-    let mut host = memory_node(seed(70), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(70), 2, 4, World::default(), |_| {});
     let clients: Vec<ClientId> = (0..20).map(|number| host.connect(number % 2)).collect();
     let value = "v".repeat(30_000);
     for &client in &clients {

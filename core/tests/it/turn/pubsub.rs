@@ -27,7 +27,7 @@ fn invalidation(key: &str) -> String {
 
 #[test]
 fn slow_subscriber_is_disconnected_and_delays_nobody() {
-    let mut host = memory_node(seed(700), 2, 2, World::default(), |settings| {
+    let mut host = plain_node(seed(700), 2, 2, World::default(), |settings| {
         let mut live = pinion_config::Live::default();
         live.clients.output = live.clients.output.with("pubsub 1mb 0 0").expect("it is valid");
         settings.live = pinion_mesh::publish::Published::new(live);
@@ -72,7 +72,7 @@ fn subscriber_is_listed_never_idle_and_closed_with_its_permission() {
 #[test]
 fn subscriptions_are_limited_by_memory() {
     let mut host =
-        memory_node(seed(702), 1, 1, World::default(), |settings| settings.memory_bytes_max = 32 << 10);
+        plain_node(seed(702), 1, 1, World::default(), |settings| settings.memory_bytes_max = 32 << 10);
     let client = host.connect(0);
     let mut ask = |line| call(&mut host, client, line, |reply| reply.ends_with(b"\n"));
     assert!(ask("SUBSCRIBE a b c d e").starts_with("-OVERLOADED The memory for subscriptions"));

@@ -17,7 +17,7 @@ fn shown() -> Live {
 #[test]
 fn a_change_of_settings_holds_on_all_cores_from_its_reply_on() {
     let live = Published::new(shown());
-    let mut host = memory_node(seed(61), 2, 4, World::default(), |settings| settings.live = live.clone());
+    let mut host = plain_node(seed(61), 2, 4, World::default(), |settings| settings.live = live.clone());
     let clients = [host.connect(0), host.connect(1)];
     // What follows in the same pipeline sees it, too.
     let set =
@@ -51,7 +51,7 @@ fn a_change_of_settings_holds_on_all_cores_from_its_reply_on() {
 
 #[test]
 fn statistics_count_from_zero_after_a_reset() {
-    let mut host = memory_node(seed(62), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(62), 2, 4, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1)];
     for client in clients {
         expect(&mut host, client, &words("SET k v"), "+OK\r\n");
@@ -73,7 +73,7 @@ fn statistics_count_from_zero_after_a_reset() {
 
 #[test]
 fn saves_are_answered_as_the_oracle_does() {
-    let mut host = memory_node(seed(63), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(63), 2, 4, World::default(), |_| {});
     let client = host.connect(1);
     let seconds = World::default().wall_ms / 1_000;
     expect(&mut host, client, &words("SAVE"), "+OK\r\n");
@@ -90,13 +90,13 @@ fn saves_are_answered_as_the_oracle_does() {
 #[test]
 fn a_shutdown_ends_every_core_without_a_reply() {
     for line in ["SHUTDOWN SAVE NOSAVE", "SHUTDOWN NOW ABORT", "SHUTDOWN soon"] {
-        let mut host = memory_node(seed(64), 1, 2, World::default(), |_| {});
+        let mut host = plain_node(seed(64), 1, 2, World::default(), |_| {});
         let client = host.connect(0);
         expect(&mut host, client, &words(line), "-ERR syntax error\r\n");
         expect(&mut host, client, &words("SHUTDOWN ABORT"), "-ERR No shutdown in progress.\r\n");
     }
     for line in ["SHUTDOWN", "shutdown nosave now force"] {
-        let mut host = memory_node(seed(65), 3, 4, World::default(), |_| {});
+        let mut host = plain_node(seed(65), 3, 4, World::default(), |_| {});
         let (asking, other) = (host.connect(1), host.connect(2));
         expect(&mut host, other, &words("SET k v"), "+OK\r\n");
         host.send(asking, &words(line));

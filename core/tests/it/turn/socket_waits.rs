@@ -9,14 +9,14 @@ use super::*;
 
 const MS: u64 = 1_000_000;
 
-fn node(socket_timestamps: bool) -> SimHost<Core<MemoryGroups>> {
+fn node(socket_timestamps: bool) -> Node {
     let live = Published::new(Live { socket_timestamps, ..Live::default() });
     let world = World { network_micros_max: 0, ..World::default() };
-    memory_node(seed(62), 1, 1, world, |settings| settings.live = live.clone())
+    plain_node(seed(62), 1, 1, world, |settings| settings.live = live.clone())
 }
 
 /// Sends the commands 10 ms apart to a core that gets no CPU, and lets it run 10 ms after the last.
-fn send_to_paused_core(host: &mut SimHost<Core<MemoryGroups>>, commands: &[(ClientId, &str)]) {
+fn send_to_paused_core(host: &mut Node, commands: &[(ClientId, &str)]) {
     host.pause(0, 10 * commands.len() as u64);
     for &(client, command) in commands {
         host.send(client, &words(command));
@@ -26,7 +26,7 @@ fn send_to_paused_core(host: &mut SimHost<Core<MemoryGroups>>, commands: &[(Clie
     host.run_until(1, |_| false);
 }
 
-fn core(host: &SimHost<Core<MemoryGroups>>) -> &Core<MemoryGroups> {
+fn core(host: &Node) -> &Core {
     host.machines().next().expect("the node has a core")
 }
 
@@ -34,7 +34,7 @@ fn key(record: &Record) -> String {
     String::from_utf8_lossy(&sketch::show(&record.sketch)[1]).into_owned()
 }
 
-fn longest_ms(host: &SimHost<Core<MemoryGroups>>, name: &str) -> Option<u64> {
+fn longest_ms(host: &Node, name: &str) -> Option<u64> {
     core(host).sample().series.iter().find(|series| series.name == name).map(|series| series.max / MS)
 }
 

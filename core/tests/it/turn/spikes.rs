@@ -5,7 +5,7 @@ use pinion_mesh::publish::Published;
 
 use super::*;
 
-fn ask(host: &mut Host, client: ClientId, line: &str) -> String {
+fn ask(host: &mut Node, client: ClientId, line: &str) -> String {
     host.send(client, &[words(line), words("ECHO end")].concat());
     let end = b"$3\r\nend\r\n";
     assert!(host.run_until(MILLIS, |host| host.received(client).ends_with(end)), "{line} was not answered");
@@ -18,10 +18,10 @@ fn ask(host: &mut Host, client: ClientId, line: &str) -> String {
 fn what_takes_long_is_told_on_every_core() {
     let shown = [("latency-monitor-threshold".to_owned(), "0".to_owned())].into();
     let live = Published::new(Live { shown, ..Live::default() });
-    let mut host = memory_node(seed(88), 2, 4, World::default(), |settings| settings.live = live.clone());
+    let mut host = plain_node(seed(88), 2, 4, World::default(), |settings| settings.live = live.clone());
     let clients = [host.connect(0), host.connect(1)];
     // Some of these keys are on core 1: they are read when it goes on.
-    let wait_for_a_core = |host: &mut Host| {
+    let wait_for_a_core = |host: &mut Node| {
         host.pause(1, 30);
         host.send(clients[0], &words("MGET a b c d e f g h i j"));
         await_reply(host, clients[0], &format!("*10\r\n{}", "$-1\r\n".repeat(10)));
@@ -57,7 +57,7 @@ fn what_takes_long_is_told_on_every_core() {
 /// The durations of all cores together, in powers of two.
 #[test]
 fn a_histogram_counts_the_commands_of_all_cores() {
-    let mut host = memory_node(seed(89), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(89), 2, 4, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1)];
     for client in clients {
         expect(

@@ -9,7 +9,7 @@ use super::*;
 /// The stages of every request sum to the time from its last byte read to its send submitted, on every core.
 #[test]
 fn stages_sum_exactly_on_every_core() {
-    let mut host = memory_node(seed(21), 2, 8, World::default(), |_| {});
+    let mut host = plain_node(seed(21), 2, 8, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1), host.connect(0)];
     for number in 0..300 {
         let client = clients[number % clients.len()];
@@ -40,7 +40,7 @@ fn stages_sum_exactly_on_every_core() {
 /// PINION STAGES answers for every core; in each, the sums of the stages are the total.
 #[test]
 fn pinion_stages_answers_for_all_cores() {
-    let mut host = memory_node(seed(22), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(22), 2, 4, World::default(), |_| {});
     let client = host.connect(1);
     expect(&mut host, client, &["SET a 1", "GET b"].map(words).concat(), "+OK\r\n$-1\r\n");
     let text = call(&mut host, client, "PINION STAGES", |reply| {
@@ -62,7 +62,7 @@ fn pinion_stages_answers_for_all_cores() {
 /// INFO sums over cores, under the names that dashboards read.
 #[test]
 fn info_sums_over_all_cores() {
-    let mut host = memory_node(seed(23), 3, 6, World::default(), |_| {});
+    let mut host = plain_node(seed(23), 3, 6, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1), host.connect(2), host.connect(2)];
     for client in clients {
         expect(&mut host, client, &words("SET a 1"), "+OK\r\n");
@@ -81,7 +81,7 @@ fn info_sums_over_all_cores() {
 /// What was counted by command comes from every core: calls, failures and refusals, with their errors by code.
 #[test]
 fn info_counts_commands_of_all_cores() {
-    let mut host = memory_node(seed(24), 3, 6, World::default(), |_| {});
+    let mut host = plain_node(seed(24), 3, 6, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1), host.connect(2)];
     for client in clients {
         expect(&mut host, client, &words("SET a text"), "+OK\r\n");
@@ -106,7 +106,7 @@ fn info_counts_commands_of_all_cores() {
 /// SLOWLOG and PINION SLOWEST show the requests of all cores, without their secrets (O6).
 #[test]
 fn slow_requests_of_all_cores_are_shown_without_secrets() {
-    let mut host = memory_node(seed(25), 2, 4, World::default(), |settings| {
+    let mut host = plain_node(seed(25), 2, 4, World::default(), |settings| {
         let live = Live { slowlog_above_micros: 0, slowlog_max: 4, ..Live::default() };
         settings.live = Published::new(live);
         settings.users = Published::new(Users::new(Some(b"hunter2")));
@@ -141,7 +141,7 @@ fn slow_requests_of_all_cores_are_shown_without_secrets() {
 /// a record, or given to another stage. (That clients wait for nothing else: `clients_wait_for_what_stages_name`.)
 #[test]
 fn the_slowest_requests_keep_their_stages() {
-    let mut host = memory_node(seed(26), 2, 4, World::default(), |_| {});
+    let mut host = plain_node(seed(26), 2, 4, World::default(), |_| {});
     let clients = [host.connect(0), host.connect(1)];
     for round in 0..300 {
         for client in clients {
@@ -189,7 +189,7 @@ fn the_slowest_requests_keep_their_stages() {
 
 #[test]
 fn the_wait_for_other_cores_is_part_of_making_a_report() {
-    let mut host = memory_node(seed(24), 3, 3, World::default(), |_| {});
+    let mut host = plain_node(seed(24), 3, 3, World::default(), |_| {});
     let client = host.connect(0);
     expect(&mut host, client, &words("SLOWLOG RESET"), "+OK\r\n");
     expect(&mut host, client, &words("PING"), "+PONG\r\n");
@@ -200,7 +200,7 @@ fn the_wait_for_other_cores_is_part_of_making_a_report() {
 #[test]
 fn a_pause_that_was_asked_for_is_no_latency() {
     let whole_ticks = |millis: u32| {
-        let mut host = memory_node(seed(25), 1, 1, World::default(), |_| {});
+        let mut host = plain_node(seed(25), 1, 1, World::default(), |_| {});
         let client = host.connect(0);
         expect(&mut host, client, &words(&format!("CLIENT PAUSE {millis} WRITE")), "+OK\r\n");
         expect(&mut host, client, &words("SET a 1"), "+OK\r\n");

@@ -13,7 +13,7 @@ fn start(disk: SimDisk, options: &NodeOptions) -> Node {
 }
 
 fn storages(node: &Node) -> Vec<Storage> {
-    node.machines().map(|core| core.owner().storage()).collect()
+    node.machines().map(|core| Storage::of(core.owner().engine())).collect()
 }
 
 fn figure(storage: &Storage, name: &str) -> u64 {

@@ -6,16 +6,16 @@ use pinion_mesh::publish::Published;
 use super::*;
 
 /// A node with these settings; they are its own, to be changed by clients.
-fn node(seed: u64, cores: u16, settings: &[(&str, &str)]) -> Host {
+fn node(seed: u64, cores: u16, settings: &[(&str, &str)]) -> Node {
     let shown = ["timeout", "client-output-buffer-limit"].map(|name| (name.to_owned(), String::new()));
     let live = Live { shown: shown.into(), ..Live::default() };
     let live = Published::new(live.with(settings.iter().copied()).expect("they make sense"));
-    memory_node(seed, cores, 2, World::default(), |settings| settings.live = live.clone())
+    plain_node(seed, cores, 2, World::default(), |settings| settings.live = live.clone())
 }
 
 /// Lets virtual time pass: it goes no further than that, also when nothing else is to happen. The first core has no turn meanwhile:
 /// what it was sent just before, it may see at the end only.
-fn wait(host: &mut Host, millis: u64) {
+fn wait(host: &mut Node, millis: u64) {
     let until = host.now().mono.plus_millis(millis);
     host.pause(0, millis);
     assert!(host.run_until(millis, |host| host.now().mono >= until));

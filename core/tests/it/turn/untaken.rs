@@ -5,13 +5,13 @@ use pinion_server::connection::conn::{PROBATION_BYTES, UNSENT_BYTES_MAX};
 use super::*;
 
 /// Sets the key `k`; answers the reply to its GET.
-fn set_value(host: &mut Host, bytes: usize) -> String {
+fn set_value(host: &mut Node, bytes: usize) -> String {
     let (writer, value) = (host.connect(0), "v".repeat(bytes));
     expect(host, writer, &request(&[b"SET", b"k", value.as_bytes()]), "+OK\r\n");
     format!("${bytes}\r\n{value}\r\n")
 }
 
-fn held_bytes(host: &Host) -> usize {
+fn held_bytes(host: &Node) -> usize {
     host.machines().flat_map(|core| core.conns().iter().map(|conn| conn.reply_bytes())).sum()
 }
 
@@ -19,7 +19,7 @@ fn held_bytes(host: &Host) -> usize {
 #[test]
 fn long_replies_are_made_ahead_only_for_who_has_read() {
     for (cores, at) in [(1, 0), (2, 0), (2, 1)] {
-        let mut host = memory_node(seed(91), cores, u32::from(cores), World::default(), |_| {});
+        let mut host = plain_node(seed(91), cores, u32::from(cores), World::default(), |_| {});
         let reply = set_value(&mut host, PROBATION_BYTES / 4);
         let client = host.connect(at);
         for ahead in [1..=1, 2..=UNSENT_BYTES_MAX.div_ceil(reply.len())] {
@@ -41,7 +41,7 @@ fn a_pipeline_may_be_sent_whole_before_anything_is_read() {
     for (cores, value_bytes, count) in
         [(1, 300, 20_000), (2, 300, 20_000), (1, 200 << 10, 1), (2, 2 << 20, 1)]
     {
-        let mut host = memory_node(seed(92), cores, 2, World::default(), |_| {});
+        let mut host = plain_node(seed(92), cores, 2, World::default(), |_| {});
         let reply = set_value(&mut host, value_bytes);
         let client = host.connect(0);
         host.set_reading(client, false);
@@ -56,8 +56,8 @@ fn a_pipeline_may_be_sent_whole_before_anything_is_read() {
 const BUDGET_BYTES: usize = 32 << 20;
 
 /// A node with clients that ask for far more than its budget, and read nothing; and the reply to a GET.
-fn with_endless_senders(seed: u64, count: usize) -> (Host, Vec<ClientId>, String) {
-    let mut host = memory_node(seed, 1, 2, World::default(), |settings| {
+fn with_endless_senders(seed: u64, count: usize) -> (Node, Vec<ClientId>, String) {
+    let mut host = plain_node(seed, 1, 2, World::default(), |settings| {
         settings.budgets.send_buffers = Budget::fixed(BUDGET_BYTES as u64);
     });
     let reply = set_value(&mut host, 10 << 10);

@@ -14,11 +14,11 @@ const NO_PERMISSION: &str = "-NOPERM this user has no permissions to run the";
 const NO_KEY: &str = "-NOPERM this user has no permissions to access one of the keys used as arguments\r\n";
 const NO_AUTH: &str = "-NOAUTH Authentication required.\r\n";
 
-fn node(seed_default: u64) -> Host {
-    memory_node(seed(seed_default), 2, 4, World::default(), |_| {})
+fn node(seed_default: u64) -> Node {
+    plain_node(seed(seed_default), 2, 4, World::default(), |_| {})
 }
 
-fn login(host: &mut Host, core: usize, name: &str, password: &str) -> ClientId {
+fn login(host: &mut Node, core: usize, name: &str, password: &str) -> ClientId {
     let client = host.connect(core);
     expect(host, client, &words(&format!("AUTH {name} {password}")), "+OK\r\n");
     client
@@ -152,7 +152,7 @@ fn little_is_read_before_authentication_on_every_path() {
         ("AUTH secret\r\nRESET\r\nGET k", format!("+OK\r\n+RESET\r\n{NO_AUTH}")),
         ("AUTH bob pw\r\nRESET", "+OK\r\n+RESET\r\n".to_owned()),
     ];
-    let mut host = memory_node(seed(73), 2, 4, World::default(), |settings| {
+    let mut host = plain_node(seed(73), 2, 4, World::default(), |settings| {
         let users = Users::new(Some(b"secret"));
         let rules = ["on", ">pw", "+@all"].map(str::as_bytes);
         settings.users = Published::new(users.with(b"bob", rules).expect("they are rules"));
@@ -191,7 +191,7 @@ fn strangers_are_refused_while_no_password_is_asked() {
     let mut host = node(74);
     let address = Ipv4Addr::new(192, 0, 2, 7);
     let admin = host.connect(0);
-    let refused = |host: &mut Host| {
+    let refused = |host: &mut Node| {
         let stranger = host.connect_from(1, address);
         host.send(stranger, &words("GET k"));
         host.run_until(100, |host| !host.received(stranger).is_empty());
@@ -214,7 +214,7 @@ fn strangers_are_refused_while_no_password_is_asked() {
     assert!(refused(&mut host));
     assert!(host.run_until(100, |host| host.is_closed(lurker)) && host.received(lurker).is_empty());
     expect(&mut host, stranger, &words("GET k"), "$-1\r\n");
-    let mut open = memory_node(seed(74), 1, 1, World::default(), |settings| settings.protected = false);
+    let mut open = plain_node(seed(74), 1, 1, World::default(), |settings| settings.protected = false);
     let stranger = open.connect_from(0, address);
     expect(&mut open, stranger, &words("GET k"), "$-1\r\n");
 }
@@ -275,7 +275,7 @@ impl Lines for [u8] {
 fn secrets_come_out_nowhere() {
     let mark = "MARKED";
     let users = Published::new(Users::default());
-    let mut host = memory_node(seed(76), 2, 4, World::default(), |settings| {
+    let mut host = plain_node(seed(76), 2, 4, World::default(), |settings| {
         let shown = ["requirepass", "slowlog-max-len"].map(|name| (name.to_owned(), String::new()));
         let live =
             Live { slowlog_above_micros: 0, slowlog_max: 4_096, shown: shown.into(), ..Live::default() };

@@ -9,7 +9,6 @@ use pinion_wal::GroupId;
 use super::Retries;
 use crate::exchange::flight::Recipient;
 use crate::exchange::{Collector, Context};
-use crate::routing::owner::Owner;
 
 /// Fewer bytes of replies wait for the next request of a client.
 const REPLY_BYTES_MIN: usize = 64 << 10;
@@ -34,7 +33,7 @@ impl<W: Recipient> Retries<W> {
     }
 }
 
-impl<O: Owner, C: Collector> Context<'_, O, C> {
+impl<C: Collector> Context<'_, C> {
     /// Queues the acknowledgements that are due. None is sent again after a failure.
     #[inline]
     pub(in crate::exchange) fn acknowledge_replies(&mut self) {

@@ -10,12 +10,11 @@ use super::{IDENTITY_MARGIN_MS, Retries, Terms};
 use crate::exchange::message::{Item, Items};
 use crate::exchange::outbound::After;
 use crate::exchange::{Collector, Context};
-use crate::routing::owner::Owner;
 
 /// One turn sends about this many bytes of waiting batches.
 const TURN_BYTES_MAX: usize = 4 << 20;
 
-impl<O: Owner, C: Collector> Context<'_, O, C> {
+impl<C: Collector> Context<'_, C> {
     pub(super) fn retries(&mut self) -> &mut Retries<C::Recipient> {
         self.collector.flights().retries_mut().expect("only a member retries")
     }
@@ -23,7 +22,7 @@ impl<O: Owner, C: Collector> Context<'_, O, C> {
     /// Takes over the time, the feature level and `request-timeout` at the start of a turn.
     pub fn begin_retries(&mut self, timeout_ms: u64) {
         let (Some(peering), now) = (&mut self.cluster.peering, self.clock.now.mono) else { return };
-        let has_identities = self.owner.members().is_some_and(|members| members.level >= Level::OPERATIONS);
+        let has_identities = self.owner.cluster_members().level >= Level::OPERATIONS;
         let deadline_ms =
             has_identities.then(|| peering.oracle_time_ms(now) + timeout_ms + IDENTITY_MARGIN_MS);
         let (linger_ms, routes_version) = (self.owner.linger_ms(), self.cluster.routes.version());

@@ -60,8 +60,6 @@ pub trait LocalGroups {
     }
 }
 
-impl LocalGroups for () {}
-
 /// The rows of a group. No flush or swap applies while a key is locked, so its copies of that state stay current.
 #[doc(hidden)]
 pub struct LentRows {
