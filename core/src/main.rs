@@ -51,7 +51,7 @@ fn main() -> ExitCode {
         }
         loaded.map(|(_, config)| config)
     };
-    match pinion_node::run_with_warnings(&config, &reload, &warnings) {
+    match pinion_node::run(&config, &reload, &warnings) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("pinion: {error}");

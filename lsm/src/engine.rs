@@ -32,7 +32,6 @@ use crate::tree::{Opening, Tree, TreeShared};
 const DROPPED: &str = "dropped-";
 
 /// A crash can leave a directory with one of these prefixes and the id of a tree.
-#[doc(hidden)]
 pub const LEFTOVER_PREFIXES: [&str; 2] = [DROPPED, UNFINISHED];
 
 /// Compactions of a core that run at a time, in [shares](crate::tree::TreeShared::compaction_shares): enough to keep the disk busy

@@ -150,7 +150,6 @@ pub use table::Damage;
 pub use table::envelope::Compression;
 pub use table::survey;
 pub use tokens::{IoClass, SNAPSHOT_WAIT_MILLIS_MAX, TokenUse};
-#[doc(hidden)]
 pub use tree::Snapshot;
 pub use tree::checkpoint::remove_all;
 pub use tree::copy;

@@ -202,7 +202,6 @@ impl Probe {
     }
 
     /// The key that it reads.
-    #[doc(hidden)]
     #[must_use]
     pub const fn key(&self) -> &[u8] {
         &self.key
@@ -283,7 +282,6 @@ impl Tree {
 
     /// Like [`Tree::put`], but the previous version may vanish. Existing views and cursors still see it, and so do reads
     /// of the state at a [`Tree::keep_versions`]. No other read may use a timestamp below `at` afterwards.
-    #[doc(hidden)]
     #[inline]
     pub fn overwrite(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
         debug_assert_eq!(hash, hash_of(key));
@@ -293,7 +291,6 @@ impl Tree {
     }
 
     /// Protects all versions so far from [`Tree::overwrite`].
-    #[doc(hidden)]
     pub fn keep_versions(&self) {
         self.shared.memtables.borrow().active.freeze();
     }
@@ -418,7 +415,6 @@ impl Tree {
     }
 
     /// The highest value that was passed to [`Tree::set_safe_point`].
-    #[doc(hidden)]
     #[must_use]
     pub fn safe_point(&self) -> Timestamp {
         self.shared.safe_point.get()

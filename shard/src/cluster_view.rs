@@ -32,9 +32,7 @@ pub struct ClusterView {
     ticks: Mutex<BTreeMap<CoreId, Mono>>,
     pub(crate) board: Board,
     pub(crate) combiner: Combiner,
-    #[doc(hidden)]
     pub starts: starts::Starts,
-    #[doc(hidden)]
     pub accounts: accounts::SharedAccounts,
 }
 
@@ -79,14 +77,12 @@ impl ClusterView {
     }
 
     /// Whether the free space of the node's disk is reserved for deletions.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn is_short_of_space(&self) -> bool {
         self.is_short_of_space.load(Ordering::Relaxed)
     }
 
-    #[doc(hidden)]
     pub fn set_short_of_space(&self, is_short: bool) {
         if is_short != self.is_short_of_space() {
             self.is_short_of_space.store(is_short, Ordering::Relaxed);

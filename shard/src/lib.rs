@@ -33,7 +33,6 @@ pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
 pub use group::replica_reads::Freshness;
 pub use group::{After, Led, ReplicaHealth};
-#[doc(hidden)]
 pub use groups::{Condition, Outage};
 pub use groups::{
     Counting, FollowerStatus, Groups, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged,

@@ -126,13 +126,13 @@ const HEADINGS: Headings<'_> = &[
 fn main() -> ExitCode {
     let outcome = match parse_with_headings::<Arguments>(HEADINGS).command {
         Command::Torture { options, setup } => {
-            torture::run_with(&options, &setup).map(|report| (report.to_string(), true))
+            torture::run(&options, &setup).map(|report| (report.to_string(), true))
         }
         Command::PowerCut { options, setup } => {
-            power_cut::run_with(&options, &setup).map(|report| (report.to_string(), true))
+            power_cut::run(&options, &setup).map(|report| (report.to_string(), true))
         }
         Command::FullDisk { options, setup } => {
-            torture::full_disk::run_with(&options, &setup).map(|report| (report.to_string(), true))
+            torture::full_disk::run(&options, &setup).map(|report| (report.to_string(), true))
         }
         Command::Latency(options) => latency::run(&options).map(|text| (text, true)),
         Command::Profile(options) => profile::run(&options).map(|text| (text, true)),

@@ -7,7 +7,6 @@ use crate::cluster::survey::Contact;
 
 /// The arguments of `share-users`.
 #[derive(Clone, Debug, Args)]
-#[non_exhaustive]
 pub struct Options {
     /// Use the users of the node at --address even if other nodes have different ones
     #[arg(long)]

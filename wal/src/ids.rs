@@ -1,7 +1,6 @@
 //! Identities and positions that every crate above shares. Each is its own type: two bare numbers never meet.
 
 /// Declares an identity or position: a number of its own type that is compared and shown as the number.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! newtype {
     ($(#[$doc:meta])* $visibility:vis $name:ident($inner:ty)) => {

@@ -42,7 +42,7 @@ use pinion_metrics::TurnClock;
 use pinion_metrics::counters::Counters;
 use pinion_metrics::stages::Stage;
 use pinion_runtime::{ConnId, Outbox};
-use pinion_shard::Freshness;
+use pinion_shard::{Freshness, Groups};
 use pinion_state::operation::Operation;
 use pinion_state::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
 use pinion_wal::GroupId;

@@ -15,7 +15,6 @@ pub struct SequenceNumber(pub u32);
 
 impl SequenceNumber {
     /// Whether this place was taken before `other`.
-    #[doc(hidden)]
     pub const fn is_before(self, other: Self) -> bool {
         other.0.wrapping_sub(self.0).cast_signed() > 0
     }

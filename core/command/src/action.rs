@@ -120,7 +120,6 @@ pub enum PubSubAsk {
 
 impl PubSubAsk {
     /// Whether it leaves the state of its connection as it is.
-    #[doc(hidden)]
     pub const fn is_query(self) -> bool {
         !matches!(self, Self::Subscribe(_) | Self::Unsubscribe(_) | Self::Tracking)
     }
@@ -259,7 +258,6 @@ impl<'a> Keyed<'a> {
     }
 
     /// The whole command as an operation.
-    #[doc(hidden)]
     pub fn operation(&self) -> OperationBuf {
         let items: Vec<&[u8]> = (0..self.len()).flat_map(|index| self.items(index)).collect();
         let items = List::new(&items);

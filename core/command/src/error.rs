@@ -71,7 +71,6 @@ pub enum CommandError<'a> {
 
 impl CommandError<'_> {
     /// The refusal of an operation that needs feature level 2, while a node may still run release 0.2.
-    #[doc(hidden)]
     #[cold]
     #[must_use]
     pub fn below_level_2(operation: Operation<'_>) -> Self {
@@ -88,18 +87,15 @@ impl CommandError<'_> {
     }
 
     /// The refusal of a command that adds data, while the free disk space is reserved.
-    #[doc(hidden)]
     pub const NO_SPACE: CommandError<'static> = CommandError::Text(NO_SPACE);
 
     /// Whether it refuses a command that adds data, for lack of memory or disk space.
-    #[doc(hidden)]
     #[must_use]
     pub fn refuses_growth(&self) -> bool {
         matches!(self, Self::OutOfMemory | Self::Text(NO_SPACE))
     }
 
     /// Whether it is [`Self::NO_SPACE`].
-    #[doc(hidden)]
     #[must_use]
     pub fn is_no_space(&self) -> bool {
         matches!(self, Self::Text(NO_SPACE))
@@ -107,7 +103,6 @@ impl CommandError<'_> {
 
     /// Whether such a refusal applies to a command. On the disk, even a new deadline or name takes a copy of a
     /// value, so the reserve admits only the writes that are known to remove data.
-    #[doc(hidden)]
     #[must_use]
     pub fn applies_to(&self, spec: &super::table::Spec) -> bool {
         if self.is_no_space() {
@@ -119,7 +114,6 @@ impl CommandError<'_> {
 
     /// Whether only Pinion refuses the request. The client then expects no error, so the rest of its
     /// transaction must not run.
-    #[doc(hidden)]
     pub const fn is_limitation(&self) -> bool {
         matches!(
             self,

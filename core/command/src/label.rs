@@ -74,7 +74,6 @@ impl Label {
         self.0 & Self::REJECTED != 0
     }
 
-    #[doc(hidden)]
     pub const fn at(place: usize) -> Self {
         Self(place as u16)
     }

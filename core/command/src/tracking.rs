@@ -20,31 +20,23 @@ const TOO_MANY_PREFIXES: &str =
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracking {
     /// The client that receives the invalidations instead, or 0.
-    #[doc(hidden)]
     pub redirect: u64,
     /// Whether that client was found to be gone.
-    #[doc(hidden)]
     pub is_redirect_broken: bool,
     /// Whether it hears of all keys with its prefixes, instead of those that it has read.
-    #[doc(hidden)]
     pub is_broadcast: bool,
     /// In the order of the request until tracking is on, and sorted from then on.
-    #[doc(hidden)]
     pub prefixes: Vec<Vec<u8>>,
-    #[doc(hidden)]
     pub is_opt_in: bool,
     pub(crate) is_opt_out: bool,
     /// Whether its own writes cause no invalidation.
-    #[doc(hidden)]
     pub is_no_loop: bool,
     /// Whether CLIENT CACHING applies to the current command.
-    #[doc(hidden)]
     pub is_caching_given: bool,
 }
 
 impl Tracking {
     /// Parses CLIENT TRACKING. Returns `None` for OFF.
-    #[doc(hidden)]
     pub fn parse<'a>(request: &Request<'a>) -> Result<Option<Self>, CommandError<'a>> {
         let (mut tracking, mut options) = (Self::default(), request.args(3));
         while let Some(option) = options.next() {
@@ -78,11 +70,9 @@ impl Tracking {
         }
     }
 
-    #[doc(hidden)]
     pub const NO_SUCH_CLIENT: &str = "ERR The client ID you want redirect to does not exist";
 
     /// Combines these options with those in force. Fails with the text of the error reply.
-    #[doc(hidden)]
     pub fn after(mut self, old: Option<&Self>) -> Result<Self, Vec<u8>> {
         if let Some(error) = self.conflict(old) {
             return Err(error.into());
@@ -130,7 +120,6 @@ impl Tracking {
     }
 
     /// Whether the keys that the current command reads are remembered.
-    #[doc(hidden)]
     pub const fn remembers_reads(&self) -> bool {
         !self.is_broadcast && if self.is_caching_given { !self.is_opt_out } else { !self.is_opt_in }
     }

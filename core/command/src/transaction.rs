@@ -153,7 +153,6 @@ impl Transaction {
         self.has_info
     }
 
-    #[doc(hidden)]
     pub const fn names_client(&self) -> bool {
         self.names_client
     }
@@ -434,7 +433,6 @@ pub fn step_of(
 
 impl Source {
     /// Writes the reply. `next` gives the next reply of the group.
-    #[doc(hidden)]
     pub fn encode<'r>(&self, next: impl FnOnce() -> Reply<'r>, encoder: &mut Encoder<'_>) {
         match self {
             Self::Local(encoded) => encoder.raw(encoded),

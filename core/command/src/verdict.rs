@@ -36,7 +36,6 @@ impl Verdict {
     }
 
     /// Writes the reply of `command`, given what TYPE replied for its key.
-    #[doc(hidden)]
     pub fn encode_for_type(&self, command: CommandId, found: Reply<'_>, encoder: &mut Encoder<'_>) {
         let Reply::Simple(found) = found else {
             return encode(command, Reply::Error(ReplyError::TryAgain), encoder);
@@ -56,7 +55,6 @@ impl Verdict {
     }
 
     /// Its error, if only Pinion refuses the request.
-    #[doc(hidden)]
     pub fn limitation(&self) -> Option<CommandError<'static>> {
         let absent = if let Absent::Error(error) = self.absent { Some(error) } else { None };
         absent.into_iter().chain([self.present]).find(CommandError::is_limitation)

@@ -145,7 +145,6 @@ impl OutputLimits {
     }
 
     /// The limit of a client that has subscriptions, or of one that has none.
-    #[doc(hidden)]
     pub const fn of(&self, is_subscriber: bool) -> &OutputLimit {
         &self.0[if is_subscriber { 2 } else { 0 }]
     }

@@ -79,7 +79,6 @@ impl Given {
 
 impl super::Config {
     /// The setting `gateway-threads`. It is stored only as text.
-    #[doc(hidden)]
     #[must_use]
     pub fn gateway_threads(&self) -> usize {
         let shown = self.shown.iter().find(|(name, _)| *name == "gateway-threads");

@@ -257,7 +257,6 @@ const PORT: u16 = 6379;
 /// The least memory a core works with, in bytes.
 pub const MEMORY_BYTES_PER_CORE_MIN: u64 = 96 << 20;
 /// With less memory than this for each core, overload can exceed the setting `memory` by more than a tenth.
-#[doc(hidden)]
 pub const SAFE_MEMORY_BYTES_PER_CORE: u64 = 128 << 20;
 
 /// Where values come from, before they are judged.
@@ -568,14 +567,12 @@ impl Config {
     }
 
     /// Whether there is an admin port that uses TLS.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_admin_tls(&self) -> bool {
         self.admin.is_some() && self.shown.iter().any(|(name, value)| *name == "admin-tls" && value == "yes")
     }
 
     /// The setting `disk-reserve`.
-    #[doc(hidden)]
     #[must_use]
     pub fn disk_reserve_bytes(&self) -> u64 {
         let shown = self.shown.iter().find(|(name, _)| *name == "disk-reserve");
@@ -583,7 +580,6 @@ impl Config {
     }
 
     /// The setting `table-dirs` or `wal-dirs`.
-    #[doc(hidden)]
     #[must_use]
     pub fn directories(&self, setting: &str) -> Vec<PathBuf> {
         let lists = self.shown.iter().filter(|(name, _)| *name == setting);

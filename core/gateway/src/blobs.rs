@@ -81,7 +81,6 @@ pub trait Volume {
     fn list(&self, section: u8) -> LocalBoxFuture<'_, io::Result<BTreeSet<File>>>;
 
     /// The memory for the chunks of transfers. It is not that of requests, so slow clients cannot keep those out.
-    #[doc(hidden)]
     fn pool(&self) -> Pool {
         Pool::new(crate::http::BODIES_BYTES_MAX)
     }
@@ -102,19 +101,16 @@ pub trait Cluster {
     fn report(&self, health: Health);
 
     /// The silence after which the files of a node are copied to other nodes. `None` disables that.
-    #[doc(hidden)]
     fn dead_after_ms(&self) -> Option<u64> {
         None
     }
 
     /// The id of the key with which this node encrypts its records.
-    #[doc(hidden)]
     fn encryption_key(&self) -> Option<String> {
         None
     }
 
     /// Takes the id of this node's key if no file waits for a new key, and otherwise `None`.
-    #[doc(hidden)]
     fn report_rekeyed(&self, _key: Option<String>) {}
 }
 

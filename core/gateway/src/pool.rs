@@ -43,7 +43,6 @@ pub struct Reservation {
 /// The pool has no room now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the memory of the gateways is in use. Try again, or raise the setting memory")]
-#[non_exhaustive]
 pub struct Exhausted;
 
 impl Pool {

@@ -95,7 +95,6 @@ pub trait Server: 'static {
     fn serve(self: Rc<Self>, stream: Socket, is_secure: bool) -> LocalBoxFuture<'static, ()>;
 
     /// The same, but after `eviction` it ends the connection as soon as that interrupts no request.
-    #[doc(hidden)]
     fn serve_until(
         self: Rc<Self>,
         stream: Socket,

@@ -17,7 +17,6 @@ use futures_util::future::LocalBoxFuture;
 use crate::pool::{Exhausted, Pool};
 pub use signals::{Signals, Watch};
 pub use transaction::Transaction;
-#[doc(hidden)]
 pub use turns::{Turn, Turns};
 
 /// The longest key.
@@ -250,7 +249,6 @@ pub trait Host {
     }
 
     /// The highest feature level that this node knows to be in force. It never goes down.
-    #[doc(hidden)]
     fn feature_level(&self) -> u16 {
         1
     }
@@ -261,7 +259,6 @@ pub trait Host {
     }
 
     /// The queues of this node's transactions. By default, each caller gets its own.
-    #[doc(hidden)]
     fn turns(&self) -> Turns {
         Turns::default()
     }

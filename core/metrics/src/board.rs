@@ -23,9 +23,7 @@ pub struct Board {
 }
 
 /// The newest reports on the health of a node.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Conditions {
     pub cores: Vec<Condition>,
     /// The free bytes of the file system that holds the data, and its size.
@@ -67,7 +65,6 @@ impl Board {
     }
 
     /// Those metrics in the OpenMetrics text format, without its end.
-    #[doc(hidden)]
     pub fn other_metrics(&self) -> String {
         let mut text = String::new();
         encode_registry(&mut text, &self.others).expect("writing to memory does not fail");
@@ -154,13 +151,11 @@ impl Board {
     }
 
     /// A core updates its condition before its [`Board::answer`]. Cores wait for this lock, so hold it briefly.
-    #[doc(hidden)]
     pub fn conditions(&self) -> MutexGuard<'_, Conditions> {
         self.conditions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// [`Board::readiness`], together with the outages that the cores have noted.
-    #[doc(hidden)]
     #[must_use]
     pub fn health(&self, answers: &[Option<CoreFigures>]) -> Health {
         let mut lines = if let Health::Bad(lines) = Self::readiness(answers) { lines } else { Vec::new() };

@@ -35,7 +35,6 @@ impl Distribution {
     }
 
     /// The same for a compact histogram, which is exact to a sixteenth.
-    #[doc(hidden)]
     pub fn of_histogram(histogram: &DurationHistogram, ticks_per_micro: u64) -> Self {
         Self::of_buckets(histogram.buckets(), histogram.sum(), ticks_per_micro)
     }

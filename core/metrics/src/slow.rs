@@ -178,14 +178,12 @@ impl Slow {
     }
 
     /// How many of these requests the later ones would push out of the log. Each item has their time and number.
-    #[doc(hidden)]
     pub fn surplus(&self, requests: impl Iterator<Item = (u64, usize)>) -> usize {
         let logged = requests.filter(|(nanos, _)| self.is_logged(*nanos));
         logged.map(|(_, count)| count).sum::<usize>().saturating_sub(self.log_max)
     }
 
     /// Counts a request against that surplus. Returns whether it needs no record.
-    #[doc(hidden)]
     pub fn skips(&self, whole_nanos: u64, elapsed_nanos: u64, surplus: &mut usize) -> bool {
         let is_surplus = *surplus > 0 && self.is_logged(whole_nanos);
         *surplus -= usize::from(is_surplus);

@@ -21,9 +21,7 @@ pub struct Vitals {
 }
 
 /// What does not change while the process runs.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Facts {
     /// The absolute path of the program.
     pub executable: PathBuf,
@@ -58,13 +56,11 @@ impl Vitals {
     }
 
     /// Stores the facts. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn set_facts(&self, facts: Facts) {
         let _ = self.facts.set(facts);
     }
 
     /// `None` if nobody has stored them, as in the simulator.
-    #[doc(hidden)]
     #[must_use]
     pub fn facts(&self) -> Option<&Facts> {
         self.facts.get()

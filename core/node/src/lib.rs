@@ -50,6 +50,5 @@ pub use joining::{members, members_at, remove as remove_member, remove_at as rem
 pub use limits::{OPEN_FILES_MIN, make_room_for};
 pub use panics::report_panics;
 pub use reload::{Load, Reload};
-pub use start::{run, run_with_warnings};
+pub use start::run;
 pub use supervisor::Supervisor;
-pub use watch::watch;

@@ -9,7 +9,7 @@ use pinion_metrics::storage;
 use pinion_runtime::{Inbox, Machine, Outbox};
 use pinion_server::turn::Core;
 use pinion_server::turn::reporter::Reporter;
-use pinion_shard::{Groups, ReplicaHealth};
+use pinion_shard::ReplicaHealth;
 use pinion_state::Now;
 use pinion_wal::GroupId;
 use tracing::{error, info, warn};

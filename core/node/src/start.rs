@@ -48,7 +48,7 @@ use super::limits::{fit_clients, fit_gateways};
 use super::listen_sockets::{self, NodeListeners};
 use super::served::Served;
 use super::shared_users::{self, SharedUsers};
-use super::watch::watch_with;
+use super::watch::watch;
 use super::{
     Directory, Load, NodeError, Reload, Supervisor, acl_file, bootstrap, joining, key_file, make_room_for,
     reload, report_panics, volumes,
@@ -67,18 +67,11 @@ const MEMTABLE_SEAL_PART: usize = 4;
 const WARM_BYTES_MAX: usize = 256 << 20;
 
 /// Serves until a signal, or until a core must not go on. `load` reads the configuration again.
+/// The `warnings` about the configuration are logged first.
 ///
 /// # Errors
 /// When the node cannot be started, or ended other than by being asked to.
-pub fn run(config: &Config, load: Load<'_>) -> Result<(), NodeError> {
-    run_with_warnings(config, load, &[])
-}
-
-/// Like [`run`], and first logs the warnings about the configuration.
-///
-/// # Errors
-/// See [`run`].
-pub fn run_with_warnings(config: &Config, load: Load<'_>, warnings: &[String]) -> Result<(), NodeError> {
+pub fn run(config: &Config, load: Load<'_>, warnings: &[String]) -> Result<(), NodeError> {
     allocator::give_back_what_is_freed();
     super::code::put_on_huge_pages();
     allocator::disable_huge_pages_if_small(config.memory_bytes);
@@ -293,7 +286,7 @@ fn serve(
         .with_keys(keys)
         .with_access_keys(access_keys)
         .with_shared_users(shared_users.clone());
-    watch_with(signals, cores_running, &vitals, &mut reload, say, &mut upkeep)?;
+    watch(signals, cores_running, &vitals, &mut reload, say, &mut upkeep)?;
     drop(socket_file);
     say("stopped");
     Ok(())

@@ -49,7 +49,7 @@ fn watch_cores(poison: bool, signals: u32) -> Result<Vec<String>, NodeError> {
         let load = || Given::default().resolve(&hardware, &|_| unreachable!("no file is named"));
         let config = load().expect("the defaults make sense");
         let mut reload = Reload::new(&load, config, Published::new(Live::default()), Published::default());
-        watch(&stop, cores, &vitals, &mut reload, &mut |line| said.push(line.to_owned()))?;
+        watch::watch(&stop, cores, &vitals, &mut reload, &mut |line| said.push(line.to_owned()), &mut || ())?;
         Ok(said)
     };
     #[expect(

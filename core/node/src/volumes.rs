@@ -26,7 +26,6 @@ const VOLUMES_MAX: usize = 64;
 
 /// The volumes of a data directory, locked by this process.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Opened {
     /// For the disk drivers.
     pub volumes: Arc<Volumes>,

@@ -24,22 +24,11 @@ fn look_at(vitals: &Vitals) {
 }
 
 /// Waits until all cores have ended, carries out what they cannot, and says what they tell meanwhile. The first signal asks them to stop; a second one
-/// does not wait for them. SIGHUP reads the configuration again.
+/// does not wait for them. SIGHUP reads the configuration again. It calls `upkeep` whenever it reads the vitals.
 ///
 /// # Errors
 /// When a core ended because it must not go on, or was not waited for.
-pub fn watch(
-    signals: &StopSignals,
-    cores: Cores,
-    vitals: &Vitals,
-    reload: &mut Reload<'_>,
-    say: &mut dyn FnMut(&str),
-) -> Result<(), NodeError> {
-    watch_with(signals, cores, vitals, reload, say, &mut || ())
-}
-
-/// Like [`watch`], and calls `upkeep` whenever it reads the vitals.
-pub(super) fn watch_with(
+pub(super) fn watch(
     signals: &StopSignals,
     cores: Cores,
     vitals: &Vitals,

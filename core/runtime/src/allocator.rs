@@ -111,7 +111,6 @@ pub fn give_back_what_is_freed() {
 
 /// Turns transparent huge pages off for a process with little memory. With them, the heap of each thread takes
 /// several MiB, however little it holds.
-#[doc(hidden)]
 pub fn disable_huge_pages_if_small(memory_bytes: u64) {
     if memory_bytes <= SMALL_PAGES_MEMORY_BYTES_MAX {
         // SAFETY: the calls set flags and take no pointer. If one fails, the process only takes more memory.

@@ -277,11 +277,6 @@ impl Inbox {
         }
     }
 
-    /// For hosts with a slab: `len` bytes arrived in `buffer`, which the host holds until [`Inbox::clear`].
-    pub fn push_received_in_slab(&mut self, conn: ConnId, buffer: u16, len: u32) {
-        self.push_received_at_offset(conn, buffer, 0, len);
-    }
-
     /// The same for bytes that start at `offset` in the buffer.
     pub(crate) fn push_received_at_offset(&mut self, conn: ConnId, buffer: u16, offset: u16, len: u32) {
         assert!(len > 0, "an empty receive is an end, not a chunk");

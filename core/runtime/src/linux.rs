@@ -54,7 +54,6 @@ use pinion_state::CoreId;
 use crate::budget::memory_budget::Reservation;
 use pinion_config::{IoBackend, Live};
 use pinion_metrics::stalls::Stall;
-#[doc(hidden)]
 pub use pipe::{Pipe, Pipes};
 pub use ring::{Choice, choose_backend, missing_operations};
 use ring::{Completion, Op, Ring, Wait};
@@ -234,7 +233,6 @@ impl Host {
     }
 
     /// Creates and removes files on these volumes too. Call it before the first disk operation.
-    #[doc(hidden)]
     pub fn use_volumes(&mut self, volumes: Arc<pinion_io::disk::volumes::Volumes>) {
         if let Some(ops) = &mut self.disk_ops {
             ops.volumes = volumes;

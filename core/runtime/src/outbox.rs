@@ -114,7 +114,6 @@ impl Outbox {
     }
 
     /// An empty buffer that has held long replies, if there is one.
-    #[doc(hidden)]
     pub fn large_buffer(&mut self) -> Option<Vec<u8>> {
         self.large_pool.pop()
     }

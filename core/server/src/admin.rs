@@ -48,6 +48,7 @@ use pinion_mesh::blocking_job::BlockingJob;
 use pinion_mesh::publish::Seen;
 use pinion_metrics::{Observer, TurnClock};
 use pinion_runtime::budget::Account;
+use pinion_shard::Groups;
 use pinion_state::CoreId;
 pub use report::counters;
 pub use watching::sample;
@@ -106,8 +107,7 @@ impl Context<'_> {
             self.owner.engine().set_memtable_bytes_max(self.account.memtable_bytes_max());
             self.owner.engine().cache().resize(self.account.cache_bytes_max());
         }
-        self.account.out_of_space =
-            self.owner.cluster_view().is_short_of_space();
+        self.account.out_of_space = self.owner.cluster_view().is_short_of_space();
         self.connections.follow_timeout(&self.live.clients);
     }
 

@@ -45,6 +45,7 @@ use pinion_mesh::publish::Seen;
 use pinion_metrics::TurnClock;
 use pinion_protocol::bus::{Filter, Packet};
 use pinion_runtime::Outbox;
+use pinion_shard::Groups;
 use pinion_state::{CoreId, EventClass, Interest, NodeId};
 use queries::Batch;
 pub use receivers::Count;

@@ -162,7 +162,7 @@ impl Core {
         let (live, neighbours) = (settings.live.seen(), settings.neighbours.as_ref());
         admin::configure_groups(&mut owner, &live, &settings);
         let seed = seed_of(&settings.run_id, core);
-        let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes)).with_local_groups();
+        let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes));
         let mut connections =
             Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen());
         if neighbours.is_some() {
@@ -245,13 +245,11 @@ impl Core {
     }
 
     /// Replaces the budgets for replies while the node is idle, for tests.
-    #[doc(hidden)]
     pub fn set_reply_budgets(&mut self, budgets: &pinion_runtime::budget::memory_budget::Budgets) {
         self.connections.router.set_budgets(budgets);
     }
 
     /// Makes jobs build even small collections in steps.
-    #[doc(hidden)]
     pub fn use_small_steps(&self) {
         self.coordinator.link.use_small_steps();
     }
@@ -426,9 +424,7 @@ impl Core {
     /// Phase 5. Returns whether tasks are still ready to run.
     fn run_groups(&mut self, outbox: &mut Outbox) -> bool {
         // With peers, the level waits until all of them have it.
-        if self.cluster.peering.is_none()
-            && self.owner.cluster_members().level < Level::OWN
-        {
+        if self.cluster.peering.is_none() && self.owner.cluster_members().level < Level::OWN {
             self.owner.raise_level(&|node| (node == self.settings.node).then_some(Level::OWN));
         }
         let begun = self.clock.counter();
@@ -456,9 +452,7 @@ impl Core {
             0 => accounts.is_expected(),
             version => version > self.access.users.shared_version() || accounts.has_new_files(),
         };
-        if self.settings.core == CoreId(0)
-            && is_behind(&self.owner.cluster_view().accounts)
-        {
+        if self.settings.core == CoreId(0) && is_behind(&self.owner.cluster_view().accounts) {
             let ticket = self.random.u64(..);
             self.admin().install_shared_users(ticket);
         }
@@ -513,7 +507,7 @@ impl Core {
         let Self { account, owner, connections, clock, .. } = self;
         let client_bytes = connections.follow_reservations();
         let cache = owner.engine().cache().metrics();
-let (memtable_bytes, proposal_bytes) = (owner.engine().memtable_bytes(), owner.proposal_bytes());
+        let (memtable_bytes, proposal_bytes) = (owner.engine().memtable_bytes(), owner.proposal_bytes());
         account.report_usage(proposal_bytes + client_bytes);
         if let Some(bytes) = account.follow_memtables(memtable_bytes) {
             owner.engine().set_memtable_bytes_max(bytes);
@@ -593,7 +587,9 @@ let (memtable_bytes, proposal_bytes) = (owner.engine().memtable_bytes(), owner.p
     fn run_background(&mut self, outbox: &mut Outbox) {
         let begun = self.clock.counter();
         let most = self
-            .owner.engine().backlog()
+            .owner
+            .engine()
+            .backlog()
             .0
             .checked_sub(1)
             .map_or(BACKGROUND_MICROS, |further| BEHIND_MICROS << further);

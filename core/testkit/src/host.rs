@@ -242,13 +242,7 @@ impl<M: Machine> SimHost<M> {
         self.open(core, |conn| Event::Accepted { conn, peer: address, local: address })
     }
 
-    /// What cores want to connect to since the last call: the core, its ticket, the address. No host
-    /// name resolves.
-    pub fn take_dials(&mut self) -> Vec<(usize, u32, SocketAddr)> {
-        self.resolve_dials(|_| None)
-    }
-
-    /// Like [`SimHost::take_dials`], with host names resolved by `lookup`. The other dials fail.
+    /// Takes the pending dials, with host names resolved by `lookup`. The other dials fail.
     pub fn resolve_dials(
         &mut self,
         lookup: impl Fn(&HostName) -> Option<IpAddr>,

@@ -160,15 +160,19 @@ impl Node {
     /// # Errors
     /// The disk, and why not.
     pub fn start(sim: SimDisk, options: &NodeOptions) -> Result<Self, Box<(SimDisk, StartError)>> {
-Self::start_adjusted(sim, options, &|_| {})
-}
+        Self::start_adjusted(sim, options, &|_| {})
+    }
 
-/// Starts with settings that `adjust` has changed.
-///
-/// # Errors
-/// Those of [`Node::start`].
-pub fn start_adjusted(mut sim: SimDisk, options: &NodeOptions, adjust: &dyn Fn(&mut Settings)) -> Result<Self, Box<(SimDisk, StartError)>> {
-match open(&mut sim, options, adjust) {
+    /// Starts with settings that `adjust` has changed.
+    ///
+    /// # Errors
+    /// Those of [`Node::start`].
+    pub fn start_adjusted(
+        mut sim: SimDisk,
+        options: &NodeOptions,
+        adjust: &dyn Fn(&mut Settings),
+    ) -> Result<Self, Box<(SimDisk, StartError)>> {
+        match open(&mut sim, options, adjust) {
             Ok((disk, ticks, cores)) => {
                 let started = Some((disk, sim));
                 Ok(Self::new(options.seed, options.world, cores, ticks, started))
@@ -192,7 +196,6 @@ match open(&mut sim, options, adjust) {
     }
 
     /// What `/readyz` would answer.
-    #[doc(hidden)]
     #[must_use]
     pub fn health(&self) -> Health {
         let board = Arc::new(Board::new(self.machines().count()));
@@ -238,7 +241,11 @@ const LIVE_SETTINGS: [(&str, &str); 3] =
 
 type Opened = (Disk, SimTicks, Vec<Core>);
 
-fn open(sim: &mut SimDisk, options: &NodeOptions, adjust: &dyn Fn(&mut Settings)) -> Result<Opened, StartError> {
+fn open(
+    sim: &mut SimDisk,
+    options: &NodeOptions,
+    adjust: &dyn Fn(&mut Settings),
+) -> Result<Opened, StartError> {
     let keys = options.key_ring.clone().map(|ring| Keys::simulated(ring, options.seed)).unwrap_or_default();
     let (disk, ticks, allocator) =
         (Disk::new().with_keys(keys.clone()), SimTicks::new(), Arc::new(TimestampAllocator::new()));
@@ -290,7 +297,7 @@ fn open(sim: &mut SimDisk, options: &NodeOptions, adjust: &dyn Fn(&mut Settings)
         Neighbours { ahead_bytes_max: 16 << 10, ..neighbours }
     });
     adjust(&mut settings);
-let cluster_view = Arc::new(ClusterView::new(layout.first_members()));
+    let cluster_view = Arc::new(ClusterView::new(layout.first_members()));
     let mut cores = Vec::new();
     for core in (0..options.cores).map(CoreId) {
         let shared: Rc<dyn Ticks> = Rc::new(ticks.clone());

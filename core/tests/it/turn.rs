@@ -31,15 +31,13 @@ use std::rc::Rc;
 
 use pinion_cluster::routing::route::Routes;
 use pinion_command::acl::Users;
-use pinion_io::task::Tasks;
-use pinion_runtime::budget::memory_budget::Budget;
-use pinion_server::turn::{Core, Settings};
 use pinion_config::Live;
 use pinion_mesh::publish::Published;
+use pinion_runtime::budget::memory_budget::Budget;
+use pinion_server::turn::{Core, Settings};
+use pinion_server_testkit::{ClientId, Node, NodeOptions, World};
+use pinion_state::CoreId;
 use pinion_testkit::disk::{Faults, SimDisk};
-use pinion_server_testkit::{Node, NodeOptions, ClientId, SimHost, SimTicks, World};
-use pinion_state::layout::{Bootstrap, Wanted};
-use pinion_state::{ClusterId, CoreId, Layout, NodeId};
 pub use pinion_testkit::seeds::seed;
 
 pub use databases::roomy;
@@ -105,12 +103,7 @@ pub fn await_reply(host: &mut Node, client: ClientId, expected: &str) {
 }
 
 /// Sends a command of words and answers its reply, of which `is_whole` tells when it is there.
-pub fn call(
-    host: &mut Node,
-    client: ClientId,
-    line: &str,
-    is_whole: impl Fn(&[u8]) -> bool,
-) -> String {
+pub fn call(host: &mut Node, client: ClientId, line: &str, is_whole: impl Fn(&[u8]) -> bool) -> String {
     host.send(client, &words(line));
     assert!(host.run_until(MILLIS, |host| is_whole(host.received(client))), "{line} was not answered");
     String::from_utf8(host.take_received(client)).expect("this reply is text")

@@ -193,7 +193,6 @@ impl Cursor {
 
     /// Continues a forward walk without copies, while the next rows come from one memtable and `each` returns true.
     /// It passes a few dozen keys at most, and may pass none. `each` must not write to the tree.
-    #[doc(hidden)]
     pub fn lend_from_memtable(&mut self, each: &mut dyn FnMut(Row<'_>) -> bool) {
         let is_plain = self.way == Some(Way::Forward) && self.ranks.alone && !self.returns_tombstones;
         let (Some(best), Some(last)) = (self.ranks.best.filter(|_| is_plain), &mut self.key) else { return };

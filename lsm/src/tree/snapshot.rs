@@ -40,7 +40,6 @@ impl Snapshots {
 
 impl Tree {
     /// Keeps the rows at `at` readable. It must not be below the safe point, and all its rows must have been put.
-    #[doc(hidden)]
     #[must_use]
     pub fn snapshot(&self, at: Timestamp) -> Snapshot {
         if !planted::is("snapshot-overwritten") {

@@ -49,7 +49,6 @@ impl View {
     }
 
     /// Whether it keeps a flushed memtable in memory. A reader that can continue with another view should do so.
-    #[doc(hidden)]
     #[must_use]
     pub fn pins_flushed_rows(&self) -> bool {
         let Memtables { active, sealed, .. } = &self.memtables;

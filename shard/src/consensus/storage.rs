@@ -181,11 +181,6 @@ impl EntryCache {
         self.hard_state = hard_state;
     }
 
-    /// Notes the configuration that an applied entry brought.
-    pub fn set_configuration(&mut self, configuration: ConfState) {
-        self.configuration = configuration;
-    }
-
     /// An entry that is in memory.
     #[must_use]
     pub fn entry(&self, index: LogIndex) -> Option<&Entry> {

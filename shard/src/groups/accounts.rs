@@ -73,7 +73,6 @@ pub(super) struct Keeper {
 
 impl Groups {
     /// Sends an edit to the leader of group 0. It may be lost.
-    #[doc(hidden)]
     pub fn edit_accounts(&mut self, mut edit: Edit) {
         edit.is_everywhere |= !self.env.peers.has_company();
         self.env.send_note(Note::Edit(edit));
@@ -81,7 +80,6 @@ impl Groups {
 
     /// Notes that the node judges requests by this version. Wakes the other cores, which then close the
     /// connections of deleted users.
-    #[doc(hidden)]
     pub fn note_accounts_installed(&mut self, version: u64) {
         self.keeper.installed = version;
         self.end_service_without_lease();

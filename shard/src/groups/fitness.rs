@@ -31,9 +31,7 @@ const FAILING_DISK: DiskFault = DiskFault {
 };
 
 /// Why a core cannot serve.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Outage {
     HungDisk,
     Removed,
@@ -74,9 +72,7 @@ impl Outage {
 }
 
 /// What a core knows about its disk and its cluster.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Condition {
     pub outage: Option<Outage>,
     /// For how long its log or its oldest other disk operation has made no progress.
@@ -104,7 +100,6 @@ pub(super) struct Fitness {
 
 impl Groups {
     /// Names the voting members to which this core has no link.
-    #[doc(hidden)]
     pub fn set_unreachable(&mut self, nodes: Vec<NodeId>) {
         let mut returned = std::mem::replace(&mut self.env.peers.unreachable, nodes);
         returned.retain(|node| !self.env.peers.unreachable.contains(node));
@@ -112,7 +107,6 @@ impl Groups {
     }
 
     /// Whether the log or the tables of this core find no space.
-    #[doc(hidden)]
     #[must_use]
     pub fn lacks_space(&self) -> bool {
         self.env.peers.cluster_view.is_short_of_space()
@@ -127,7 +121,6 @@ impl Groups {
     }
 
     /// Why this core cannot serve, unless its counters show that.
-    #[doc(hidden)]
     #[must_use]
     pub fn outage(&self) -> Option<Outage> {
         if planted::is("outage-unreported") {
@@ -150,7 +143,6 @@ impl Groups {
             .then_some(Outage::UnconfirmedUsers)
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn condition(&self) -> Condition {
         let (members, factor) = (self.env.peers.members.replicas.len(), self.rule(FIRST_DATA_GROUP).factor);

@@ -12,7 +12,6 @@ use pinion_wal::GroupId;
 
 use super::Groups;
 
-#[doc(hidden)]
 impl Groups {
     /// Passes the row of each key to `each`. `groups` has the group of each key. No entry applies meanwhile,
     /// so the read is atomic without locks. After `None`, discard the rows and use a transaction.

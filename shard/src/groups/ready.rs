@@ -12,13 +12,11 @@ use crate::group::{Event, Group};
 
 impl Groups {
     /// Lets leaders overwrite rows in place. [`Groups::read_at`] then refuses timestamps below the last such write.
-    #[doc(hidden)]
     pub const fn discard_history(&mut self) {
         self.env.discards_history = true;
     }
 
     /// Lets replicas stream the replies above this size. All origins must be able to fetch their chunks.
-    #[doc(hidden)]
     pub const fn stream_replies_above(&mut self, bytes: usize) {
         self.env.whole_reply_bytes_max = Some(bytes);
     }

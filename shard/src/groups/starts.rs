@@ -82,7 +82,6 @@ impl Groups {
     }
 
     /// Why the process must exit, if its history contradicts that of its cluster.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn retirement(&self) -> Option<String> {

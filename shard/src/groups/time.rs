@@ -31,7 +31,7 @@ use pinion_state::members::Level;
 use pinion_state::{CLOCK_GROUP, Control, Now};
 
 use super::Groups;
-use crate::clock::{OFFSET_MS_MAX, Oracle, Stored, shift_to};
+use crate::clock::{OFFSET_MS_MAX, Stored, shift_to};
 
 /// Who waits for timestamps of another node looks so often whether this one keeps the clock by now, in milliseconds.
 const LOOK_REMOTE_MS: u64 = 20;
@@ -59,12 +59,6 @@ impl Groups {
     #[must_use]
     pub const fn time_ms(&self) -> u64 {
         self.env.time_ms
-    }
-
-    /// How far the wall clock is ahead of the oracle's time, in milliseconds; `None` on cores without the oracle.
-    #[must_use]
-    pub fn clock_gap_ms(&self) -> Option<i64> {
-        self.oracle.as_ref().map(Oracle::gap_ms)
     }
 
     /// How far expiry time is ahead of this node's wall clock, in milliseconds. It is negative when

@@ -45,12 +45,6 @@ impl Groups {
         self.sampling.sampler.traffic(slots)
     }
 
-    /// The number of the last complete window.
-    #[must_use]
-    pub const fn traffic_window(&self) -> u64 {
-        self.sampling.sampler.last_window(self.env.now.mono)
-    }
-
     /// Changes [`Options::load_window_ms`]. That discards the samples, but not the history.
     pub fn set_load_window_ms(&mut self, window_ms: u64) {
         self.sampling.sampler.set_window_ms(window_ms);

@@ -27,7 +27,6 @@ impl Groups {
     }
 
     /// See [`Options::linger_ms`](crate::Options::linger_ms).
-    #[doc(hidden)]
     #[must_use]
     pub const fn linger_ms(&self) -> u64 {
         self.env.options.linger_ms

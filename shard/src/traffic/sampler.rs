@@ -128,11 +128,6 @@ impl Sampler {
         !self.current.samples.is_empty()
     }
 
-    /// The number of the last complete window.
-    pub const fn last_window(&self, now: Mono) -> u64 {
-        (now.0 / self.window_nanos()).saturating_sub(1)
-    }
-
     /// The wall time at which the last complete window ended.
     pub const fn complete_until_ms(&self, now: Now) -> u64 {
         now.wall_ms.saturating_sub(now.mono.0 % self.window_nanos() / 1_000_000)

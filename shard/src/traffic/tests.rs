@@ -60,7 +60,7 @@ fn light_load_is_counted_exactly_and_ends_with_its_window() {
 
     request(&mut sampler, b"bar", false);
     assert!(sampler.roll(at(3_000)).is_some());
-    assert_eq!((sampler.traffic(ALL), sampler.last_window(at(3_000).mono)), (Traffic::default(), 2));
+    assert_eq!(sampler.traffic(ALL), Traffic::default());
     assert!(sampler.roll(at(4_000)).is_none());
 }
 

@@ -180,7 +180,6 @@ impl Apply {
     }
 
     /// The state machine at another boundary of the same tree. What reads looked for is counted on.
-    #[doc(hidden)]
     pub fn reopen(&mut self, flush_point: &FlushPoint, lanes: Lanes) -> Result<Self, StateError> {
         let mut reopened = Self::open(self.tree().clone(), flush_point, lanes, self.spawner().clone())?;
         reopened.store.lookups = self.lookups().clone();
@@ -191,13 +190,11 @@ impl Apply {
     }
 
     /// Limits the bytes of the replies that are kept for retries.
-    #[doc(hidden)]
     pub fn set_reply_bytes_max(&mut self, bytes: usize) {
         self.replies.bytes_max = bytes.max(REPLY_CACHE_BYTES_MIN);
     }
 
     /// Lets entries wait that were not begun, or go on again.
-    #[doc(hidden)]
     pub const fn hold(&mut self, holds: bool) {
         if !self.lacks_rows() {
             self.intake = if holds { Intake::Held } else { Intake::Open };
@@ -205,13 +202,11 @@ impl Apply {
     }
 
     /// Whether entries that are submitted wait.
-    #[doc(hidden)]
     pub const fn is_held(&self) -> bool {
         !matches!(self.intake, Intake::Open)
     }
 
     /// Forgets a halt and all that is in flight; executes and seals nothing any more. The entries after `submitted` are taken, and wait.
-    #[doc(hidden)]
     pub fn give_up_rows(&mut self, submitted: LogIndex) {
         self.reorder_buffer = ReorderBuffer::new();
         (self.submitted, self.submitted_bytes, self.last_submitted) = (VecDeque::new(), 0, submitted);
@@ -219,7 +214,6 @@ impl Apply {
     }
 
     /// Whether its rows were given up: nothing may be read of them.
-    #[doc(hidden)]
     pub const fn lacks_rows(&self) -> bool {
         matches!(self.intake, Intake::Rowless)
     }
@@ -268,47 +262,39 @@ impl Apply {
     }
 
     /// What reads looked for.
-    #[doc(hidden)]
     pub const fn lookups(&self) -> &Rc<Lookups> {
         &self.store.lookups
     }
 
-    #[doc(hidden)]
     pub const fn census(&self) -> &Rc<RefCell<Census>> {
         &self.store.census
     }
 
     /// Pins the rows that a read at `at` sees.
-    #[doc(hidden)]
     pub fn snapshot(&self, at: Timestamp) -> Snapshot {
         Snapshot::new(self.tree().view(at), at, self.state(), self.census().clone(), self.spawner().clone())
     }
 
     /// Whether the tree holds some rows of a command that is not published yet.
-    #[doc(hidden)]
     pub fn is_writing(&self) -> bool {
         self.reorder_buffer.is_writing()
     }
 
-    #[doc(hidden)]
     pub const fn garbage(&self) -> Garbage {
         self.store.garbage
     }
 
     /// Whether an element row was written since the last call of [`Apply::forget_elements`].
-    #[doc(hidden)]
     pub const fn wrote_elements(&self) -> bool {
         self.store.wrote_elements
     }
 
-    #[doc(hidden)]
     pub const fn forget_elements(&mut self) {
         self.store.wrote_elements = false;
     }
 
     /// Lets compactions drop what the latest flush has made garbage. Returns true if another flush
     /// would release much more.
-    #[doc(hidden)]
     pub fn follow_flushes(&mut self) -> bool {
         !self.lacks_rows() && {
             self.store.follow_flushes();
@@ -321,7 +307,6 @@ impl Apply {
         self.store.context(env)
     }
 
-    #[doc(hidden)]
     pub const fn spawner(&self) -> &Spawner {
         &self.store.spawner
     }
@@ -344,7 +329,6 @@ impl Apply {
     }
 
     /// Frees what a burst of entries has left of the queue's capacity.
-    #[doc(hidden)]
     pub fn shrink(&mut self) {
         self.submitted.shrink_to(4 * self.submitted.len().max(1));
     }
@@ -440,7 +424,6 @@ impl Apply {
     }
 
     /// [`Apply::run`] for a trait object.
-    #[doc(hidden)]
     pub fn run_dyn(&mut self, commands_max: usize, out: &mut dyn Replies) -> Result<bool, Halt> {
         if let Some(halt) = &self.halted {
             return Err(halt.clone());
@@ -473,7 +456,6 @@ impl Apply {
 
     /// Answers every unfinished command with `Unknown`, so that its origin asks another replica. The commands
     /// are still executed here.
-    #[doc(hidden)]
     pub fn give_up_replies(&mut self, out: &mut dyn Replies) {
         if self.in_flight.is_empty() {
             return;
@@ -485,7 +467,6 @@ impl Apply {
     }
 
     /// The same for the entries up to `last`. The caller answers those that are not submitted yet, and they must commit.
-    #[doc(hidden)]
     pub fn give_up_replies_to(&mut self, last: LogIndex, out: &mut dyn Replies) {
         self.give_up_replies(out);
         self.given_up = self.given_up.max(last);

@@ -48,7 +48,6 @@ impl BatchBuf {
     }
 
     /// Like [`BatchBuf::stamp`], and sets the exec level that the group's feature level allows.
-    #[doc(hidden)]
     #[inline]
     pub fn stamp_at(&mut self, level: Level, stamp: &Stamp) {
         put!(self.bytes, exec_level, level.exec_level());
@@ -68,7 +67,6 @@ impl BatchBuf {
 
     /// A copy in which a DEL without keys replaces each command that `is_answered` selects. A group does not
     /// repeat the replies of those when it answers the copy as a duplicate.
-    #[doc(hidden)]
     #[must_use]
     pub fn blank(&self, is_answered: &dyn Fn(u32) -> bool) -> Self {
         let (batch, _) = Batch::split(&self.bytes).expect("it was checked or encoded here");
@@ -99,7 +97,6 @@ impl BatchBuf {
     }
 
     /// Whether a group with this feature level may log it (M1).
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn is_allowed_at(&self, level: Level) -> bool {
@@ -374,7 +371,6 @@ impl<'a> Batch<'a> {
     }
 
     /// The encoded commands, controls or operations in order.
-    #[doc(hidden)]
     pub fn archives(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         self.bodies(Ok).map_while(Result::ok)
     }

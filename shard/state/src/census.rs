@@ -132,7 +132,6 @@ enum Known {
 }
 
 /// The census of one replica.
-#[doc(hidden)]
 pub struct Census {
     segments: Segments,
     samples: BTreeMap<u8, Samples>,

@@ -7,7 +7,6 @@ pub(crate) mod identity;
 pub mod key;
 pub mod part;
 pub mod rdb;
-pub mod released;
 pub(crate) mod row;
 
 /// The bytes are no archive of the expected kind.
@@ -15,7 +14,6 @@ pub(crate) mod row;
 #[error("the archived command is malformed")]
 pub struct Malformed;
 
-#[doc(hidden)]
 pub fn take_array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], Malformed> {
     let (array, rest) = input.split_first_chunk().ok_or(Malformed)?;
     *input = rest;

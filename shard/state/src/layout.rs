@@ -223,7 +223,6 @@ impl Layout {
     }
 
     /// The same node and groups, as the only founder of another cluster.
-    #[doc(hidden)]
     pub fn alone_in(&self, cluster: ClusterId) -> Self {
         let (founders, placement) = (vec![self.replica()], Vec::new());
         Self { cluster, founders, placement, feature_level: FEATURE_LEVEL_ALONE, ..self.clone() }

@@ -63,7 +63,6 @@ pub use encoding::key::{
     ALL_DATABASES, Key, Keyspace, REDIS_KEYSPACE, RowKey, RowKind, RowParts, SYSTEM_DATABASE,
     SYSTEM_KEYSPACE, ScanPosition, decode_element, decode_row, position_of,
 };
-pub use encoding::released::ValueType;
 pub use encoding::row::{KeyType, ReadFailure, Row, RowError};
 pub use encoding::{part, rdb};
 pub use future::BoxFuture;

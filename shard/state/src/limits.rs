@@ -18,7 +18,6 @@ const _: () = assert!(BATCH_COMMANDS_MAX < 1 << 16);
 /// The default and lowest election timeout. A follower that has confirmed a lease gives no vote for this long.
 pub const ELECTION_TICKS: usize = 10;
 /// The highest `election-timeout`.
-#[doc(hidden)]
 pub const ELECTION_TIMEOUT_MS_MAX: u64 = 10_000;
 /// A leader sends a heartbeat every so many ticks.
 pub const HEARTBEAT_TICKS: usize = 2;
@@ -171,10 +170,8 @@ pub const APPLY_CELL_BYTES_KEPT: usize = 256 << 10;
 /// Bytes of the values that one read of several keys answers: as many as one batch can write.
 pub const READ_BYTES_MAX: usize = BATCH_BYTES_MAX;
 /// A server streams a longer reply, if its command allows that.
-#[doc(hidden)]
 pub const WHOLE_REPLY_BYTES_MAX: usize = 4 << 20;
 /// A chunk of such a reply ends with the element that reaches this size.
-#[doc(hidden)]
 pub const REPLY_CHUNK_BYTES: usize = 256 << 10;
 /// Rows that such a read asks the disk for at the same time.
 pub const READ_ROWS_IN_FLIGHT: usize = 16;
@@ -199,7 +196,6 @@ pub const STREAM_ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 /// The latest deadline of a hash field, in milliseconds since 1970. Redis has the same limit.
 pub const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 /// One logged pass of the garbage collector deletes at most this many expired fields of a hash.
-#[doc(hidden)]
 pub const EXPIRED_FIELDS_PER_PASS: u64 = 1_024;
 /// A transaction on the stack moves to a task after this many rows.
 pub(crate) const TX_STACK_ROWS_MAX: usize = 256;
@@ -387,7 +383,6 @@ pub(crate) const LOCK_RENEWAL_MS: u64 = LOCK_LEASE_MS / 5;
 /// The pause before a step of a transaction is tried again, in milliseconds.
 pub const TRANSACTION_PAUSE_MS: u64 = 20;
 /// An overloaded leader extends the wait for a write in doubt for at most this many milliseconds.
-#[doc(hidden)]
 pub const DOUBT_MS_MAX: u64 = 300_000;
 /// A coordinator sends a `Resolve` this often, and then leaves it to recovery.
 pub(crate) const RESOLVE_TRIES: usize = 10;

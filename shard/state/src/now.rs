@@ -13,7 +13,6 @@ pub struct Now {
 
 impl Now {
     /// The same moment with a [time shift](crate::members::Members::time_shift_ms) added to the wall clock.
-    #[doc(hidden)]
     pub const fn shifted(self, shift_ms: i64) -> Self {
         Self { wall_ms: self.wall_ms.saturating_add_signed(shift_ms), ..self }
     }

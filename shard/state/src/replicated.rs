@@ -88,18 +88,13 @@ pub struct State {
     pub hollow: bool,
     /// Of a boundary: which replies the tables lack. Replicas may differ in it.
     pub(crate) replies: Bytes,
-    #[doc(hidden)]
     pub transactions: Records,
     pub(crate) sessions: Sessions,
-    #[doc(hidden)]
     pub databases: DatabaseMap,
-    #[doc(hidden)]
     pub tenure: Tenure,
     /// Of group 0, after the first change of the catalog.
-    #[doc(hidden)]
     pub catalog: Option<Arc<Catalog>>,
     /// Of group 0, if the cluster shares its users.
-    #[doc(hidden)]
     pub accounts: Option<Arc<Accounts>>,
     pub(crate) marks: FlushMarks,
     owned: Vec<Owned>,
@@ -157,25 +152,21 @@ impl State {
     }
 
     /// The feature level of the last applied configuration.
-    #[doc(hidden)]
     #[must_use]
     pub fn level(&self) -> Level {
         self.configuration.as_ref().map_or(Level(0), |configuration| configuration.members.level)
     }
 
     /// The oracle's time minus expiry time, in milliseconds.
-    #[doc(hidden)]
     pub fn time_shift_ms(&self) -> i64 {
         self.configuration.as_ref().map_or(0, |configuration| configuration.members.time_shift_ms)
     }
 
-    #[doc(hidden)]
     pub const fn marks(&self) -> &FlushMarks {
         &self.marks
     }
 
     /// Whether the group has ever owned a range. If so, it must not claim its founding slots again.
-    #[doc(hidden)]
     pub const fn is_founded(&self) -> bool {
         self.is_founded
     }
@@ -231,7 +222,6 @@ impl State {
     }
 
     /// Applies an entry of group 0.
-    #[doc(hidden)]
     pub fn apply_delta(&mut self, mut delta: Delta) {
         let level = self.level();
         for edit in std::mem::take(&mut delta.accounts) {
@@ -251,7 +241,6 @@ impl State {
     }
 
     /// Makes `slots` the only range of a group, in a new epoch.
-    #[doc(hidden)]
     pub fn own_only(&mut self, range: RangeId, epoch: u64, slots: &Range<u16>) {
         let owned = || Owned { range, version: epoch, first: Slot(slots.start), last: Slot(slots.end - 1) };
         self.owned = (!slots.is_empty()).then(owned).into_iter().collect();
@@ -270,7 +259,6 @@ impl State {
 
     /// Takes note of an `Own`: a newer version of a range replaces the older one. A version without
     /// slots (`first > last`) gives the range up.
-    #[doc(hidden)]
     pub fn own(&mut self, owned: Owned) {
         match self.owned.iter_mut().find(|old| old.range == owned.range) {
             Some(old) if old.version < owned.version => *old = owned,

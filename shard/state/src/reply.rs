@@ -175,7 +175,6 @@ const MOVED_CODE: u32 = 1 << 16;
 
 impl ReplyError {
     /// The reply to a request that has met an old lock, if its sender has kept it. It needs feature level 2.
-    #[doc(hidden)]
     pub const LOCKED: Self = Self::Moved { slot: u16::MAX };
 
     /// The number that represents the error between cores and nodes.
@@ -245,20 +244,17 @@ pub trait Replies {
     fn reply(&mut self, to: ReplyTo, reply: Reply<'_>);
 
     /// Takes the reply to a command that was executed. Dropping it may lose the only copy of a value.
-    #[doc(hidden)]
     fn reply_to_write(&mut self, to: ReplyTo, reply: Reply<'_>) {
         self.reply(to, reply);
     }
 
     /// Whether it can take such replies now. After `false`, it must arrange for another turn.
-    #[doc(hidden)]
     fn takes_writes(&mut self) -> bool {
         true
     }
 
     /// Asks a core to recall its requests that wait in a group. Returns false if origins keep their requests, so that
     /// a refusal is enough.
-    #[doc(hidden)]
     fn ask_to_recall(&mut self, _origin: CoreId, _group: pinion_wal::GroupId) -> bool {
         true
     }

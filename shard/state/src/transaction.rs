@@ -29,11 +29,9 @@ pub(crate) mod session;
 mod staged;
 mod timeout;
 
-#[doc(hidden)]
 pub use peek::{Peekable, peek};
 pub use recovery::Recovery;
 pub use session::{ROUNDS_ASIDE_MAX, Session, Terms, await_locks};
-#[doc(hidden)]
 pub use timeout::postpone;
 
 pub use crate::command::tx::{

@@ -10,7 +10,7 @@ mod node;
 
 use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 
-pub use load::{Acknowledged, Load};
+pub use load::Load;
 pub use node::{SimNode, SimOptions, StartError};
 
 /// What to crash.

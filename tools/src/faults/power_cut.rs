@@ -59,18 +59,11 @@ impl fmt::Display for Report {
 }
 
 /// Cuts the power `cuts` times and checks the server after each start.
+/// Each disk loses its own part of what was not synced.
 ///
 /// # Errors
 /// A sentence that says which promise was broken in which life, or why the run could not go on.
-pub fn run(options: &Options) -> Result<Report, String> {
-    run_with(options, &Setup::default())
-}
-
-/// Like [`run`]. Each disk loses its own part of what was not synced.
-///
-/// # Errors
-/// Those of [`run`].
-pub fn run_with(options: &Options, setup: &Setup) -> Result<Report, String> {
+pub fn run(options: &Options, setup: &Setup) -> Result<Report, String> {
     let output = options
         .output
         .clone()

@@ -9,7 +9,6 @@
 pub mod full_disk;
 mod ground;
 pub(crate) mod setup;
-#[doc(hidden)]
 pub mod small_disk;
 mod writer;
 
@@ -119,18 +118,11 @@ impl fmt::Display for Report {
 }
 
 /// Kills the server `kills` times and checks it after each start.
+/// The directories of further disks are `DATA_DIR.disk-2` and so on, which may be mount points.
 ///
 /// # Errors
 /// A sentence that says which promise was broken in which life, or why the torture could not go on.
-pub fn run(options: &Options) -> Result<Report, String> {
-    run_with(options, &Setup::default())
-}
-
-/// Like [`run`]. The directories of further disks are `DATA_DIR.disk-2` and so on, which may be mount points.
-///
-/// # Errors
-/// Those of [`run`].
-pub fn run_with(options: &Options, setup: &Setup) -> Result<Report, String> {
+pub fn run(options: &Options, setup: &Setup) -> Result<Report, String> {
     let others =
         Vec::from_iter((2..=setup.disks).map(|disk| options.data_dir.with_extension(format!("disk-{disk}"))));
     for dir in &others {
@@ -139,14 +131,6 @@ pub fn run_with(options: &Options, setup: &Setup) -> Result<Report, String> {
     let mut load = options.load.clone();
     load.server_arguments.extend(setup::disk_arguments(&others));
     repeat(&mut KeptCache::new(&options.data_dir)?, options.kills, &load, setup)
-}
-
-/// The same with the data on `ground`, which decides what a kill does to them.
-///
-/// # Errors
-/// Those of [`run`].
-pub fn run_on(ground: &mut impl Ground, kills: u32, load: &Load) -> Result<Report, String> {
-    repeat(ground, kills, load, &Setup::default())
 }
 
 pub(crate) fn repeat(

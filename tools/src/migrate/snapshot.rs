@@ -11,7 +11,7 @@ use pinion_io::Ticks;
 use pinion_io::disk::{Disk, run_until};
 use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine, Tree, TreeId};
-use pinion_state::encoding::released::Row;
+use pinion_state::Row;
 use pinion_state::rdb::{self, kind};
 use pinion_state::snapshot::{LiveKey, Page, locate};
 use pinion_state::{Keyspace, RowKind, SYSTEM_DATABASE};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::task::{Context, Poll, Waker};
 
-use pinion_state::ValueType;
+use pinion_state::KeyType;
 use pinion_state::rdb::{self, Format, Item, Sink, Text, crc64, kind, lzf, module};
 
 /// The bytes of a DUMP payload after its value: the version and the checksum.
@@ -122,7 +122,7 @@ impl Stored<'_> {
 
     /// Whether this is a stream that Redis 7.0 and current servers encode differently. They crash on the other's form.
     pub fn depends_on_redis_version(&self) -> bool {
-        let Some(format) = self.format().filter(|format| format.value_type == ValueType::Stream) else {
+        let Some(format) = self.format().filter(|format| format.value_type == KeyType::Stream) else {
             return false;
         };
         let mut is_found = false;
@@ -142,7 +142,7 @@ impl Stored<'_> {
             None => {}
         }
         match (self.kind, self.format()) {
-            (kind::STRING, _) => ValueType::String.name().into(),
+            (kind::STRING, _) => KeyType::String.name().into(),
             (_, Some(format)) => format.value_type.name().into(),
             (6 | 7, None) => "module value".into(),
             (number, None) => format!("RDB type {number}").into(),
@@ -179,7 +179,7 @@ impl Stored<'_> {
             // A sum does not depend on the order, which differs between servers.
             print.content = print.content.wrapping_add(match item {
                 Item::Element(element) => {
-                    index += u64::from(format.value_type == ValueType::List);
+                    index += u64::from(format.value_type == KeyType::List);
                     hash((index, element))
                 }
                 // The addition turns -0 into 0.

@@ -1,7 +1,7 @@
 //! Writes values and replays commands on a server.
 
 use pinion_protocol::resp::reply::Value;
-use pinion_state::ValueType;
+use pinion_state::KeyType;
 use pinion_state::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use pinion_state::operation::bloom;
 use pinion_state::rdb::{Item, StreamId, kind, module};
@@ -90,7 +90,7 @@ pub fn store(server: &mut Connection, values: &[Entry<'_>]) -> Result<Vec<(usize
 }
 
 fn fits_restore(value: &Stored<'_>) -> bool {
-    let is_stream = value.format().is_some_and(|format| format.value_type == ValueType::Stream);
+    let is_stream = value.format().is_some_and(|format| format.value_type == KeyType::Stream);
     let bytes_max = if is_stream || value.kind == module::KIND { VALUE_BYTES_MAX } else { RESTORE_BYTES_MAX };
     value.body.len() + FOOTER_BYTES < bytes_max && !value.depends_on_redis_version()
 }
@@ -113,7 +113,7 @@ fn store_in_parts(server: &mut Connection, key: &Key, value: &Stored<'_>) -> Res
             .try_for_each(|chunk| parts.add(&[b"BF.LOADCHUNK"], &[b"2", chunk]))?;
     } else {
         let format = value.format().ok_or("the type is not supported")?;
-        if format.value_type == ValueType::Stream {
+        if format.value_type == KeyType::Stream {
             // No other command creates a stream without an entry.
             parts.add(&[b"XGROUP", b"CREATE"], &[b"import", b"0", b"MKSTREAM"])?;
             parts.add(&[b"XGROUP", b"DESTROY"], &[b"import"])?;
@@ -139,10 +139,10 @@ struct Parts<'a> {
 
 impl Parts<'_> {
     /// `owner` holds the names of the latest consumer group and consumer.
-    fn add_item(&mut self, of: ValueType, item: Item<'_>, owner: &mut [Vec<u8>; 2]) -> Result<(), String> {
+    fn add_item(&mut self, of: KeyType, item: Item<'_>, owner: &mut [Vec<u8>; 2]) -> Result<(), String> {
         let id_text = |id: StreamId| text(format!("{}-{}", id[0], id[1]));
         match item {
-            Item::Element(element) if of == ValueType::List => self.add(&[b"RPUSH"], &[element]),
+            Item::Element(element) if of == KeyType::List => self.add(&[b"RPUSH"], &[element]),
             Item::Element(member) => self.add(&[b"SADD"], &[member]),
             Item::Scored { member, score } => self.add(&[b"ZADD"], &[&text(format!("{score:e}")), member]),
             Item::Field { field, value, deadline_ms } => {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use pinion_tools::faults::torture::small_disk::SmallDisk;
-use pinion_tools::faults::torture::{Load, Options, Setup, run, run_with};
+use pinion_tools::faults::torture::{Load, Options, Setup, run};
 
 use crate::{built, oracle};
 
@@ -35,7 +35,7 @@ fn torture_oracle(name: &str, settings: &str) -> Option<Result<String, String>> 
         server_arguments: Vec::new(),
     };
     let options = Options { kills: 6, data_dir: dir.join("data"), load };
-    let outcome = run(&options).map(|report| report.to_string());
+    let outcome = run(&options, &Setup::default()).map(|report| report.to_string());
     let _ = std::fs::remove_dir_all(&dir);
     Some(outcome)
 }
@@ -78,7 +78,7 @@ fn a_node_on_three_file_systems_survives_kills() {
     let kills = pinion_testkit::seeds::size("PINION_KILLS", 10) as u32;
     println!(
         "{}",
-        run_with(&Options { kills, data_dir: dir.join("data"), load }, &setup).expect("nothing is lost")
+        run(&Options { kills, data_dir: dir.join("data"), load }, &setup).expect("nothing is lost")
     );
     for (disk, kind) in disks[1..].iter().zip([".table", ".segment"]) {
         let mut files = std::fs::read_dir(disk.path().join("pinion")).expect("it is there").flatten();

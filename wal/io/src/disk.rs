@@ -23,7 +23,6 @@ mod handle;
 mod lock;
 mod op;
 mod syncs;
-#[doc(hidden)]
 pub mod volumes;
 
 pub use arena::Arena;
@@ -32,7 +31,6 @@ pub use driver::{Driver, Stalled, block_on, run_until};
 pub use error::{Cause, DiskError};
 pub use handle::MailboxId;
 pub use handle::{Disk, Failures, OpFuture};
-#[doc(hidden)]
 pub use lock::FileLock;
 pub use op::{Access, DiskOp, Done, FileId, OpId, OpKind, Outcome, Submission};
 pub use syncs::{SYNC_KINDS, SyncKind, SyncTimes};

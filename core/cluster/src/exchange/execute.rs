@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use pinion_io::planted;
 use pinion_metrics::stages::Stage;
 use pinion_shard::Freshness;
-use pinion_state::{BatchBuf, CoreId, Read, Reply, ReplyError, ReplyTo};
+use pinion_state::{BatchBuf, CoreId, Prepared, Read, Reply, ReplyError, ReplyTo};
 use pinion_wal::GroupId;
 
 use super::message::{Item, Items};
@@ -254,7 +254,9 @@ impl<C: Collector> Context<'_, C> {
         for (waiting, prepared) in reads.iter().flatten().zip(&prepared) {
             let Waiting { group, to, after, .. } = *waiting;
             match (prepared, waiting.freshness) {
-                (Some(prepared), None) => self.owner.read_prepared(group, prepared, to, after, self.collector),
+                (Some(prepared), None) => {
+                    self.owner.read_prepared(group, prepared, to, after, self.collector)
+                }
                 (Some(prepared), Some(freshness)) => {
                     self.owner.read_on_replica(group, prepared, to, freshness, self.collector);
                 }

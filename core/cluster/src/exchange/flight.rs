@@ -88,26 +88,22 @@ impl<W: Recipient> Flights<W> {
     }
 
     /// From now on, requests are retried.
-    #[doc(hidden)]
     pub fn enable_retries(&mut self, retries: Retries<W>) {
         self.retries = Some(Box::new(retries));
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn retries(&self) -> Option<&Retries<W>> {
         self.retries.as_deref()
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn retries_mut(&mut self) -> Option<&mut Retries<W>> {
         self.retries.as_deref_mut()
     }
 
     /// Returns true if a reply is not for `waiter`: the request is sent again, or was answered before.
     /// Call it after [`Flights::answer`].
-    #[doc(hidden)]
     pub fn screen(&mut self, flight: u32, index: u32, waiter: W, reply: Reply<'_>) -> bool {
         let is_withheld =
             self.retries_mut().is_some_and(|retries| retries.screen(flight, index, waiter, reply));
@@ -192,7 +188,6 @@ impl<W: Recipient> Flights<W> {
     }
 
     /// The link over which a flight has left, if it went to another node.
-    #[doc(hidden)]
     #[must_use]
     pub fn link_of(&self, flight: u32) -> Option<usize> {
         self.slots[flight as usize].asked

@@ -186,7 +186,8 @@ impl<C: Collector> Context<'_, C> {
 
     /// Call it before replies leave. A node then knows the feature level before it sees an effect of it.
     fn announce_level(&mut self) {
-        if let Some(peering) = &mut self.cluster.peering { peering.links.announce_level(self.owner.cluster_view().level());
+        if let Some(peering) = &mut self.cluster.peering {
+            peering.links.announce_level(self.owner.cluster_view().level());
         }
     }
 

@@ -31,8 +31,8 @@ mod subject;
 use pinion_io::Mono;
 use pinion_lsm::Timestamp;
 use pinion_metrics::stages::{MARK_COUNT, StageTiming};
-use pinion_shard::Freshness;
 use pinion_shard::After;
+use pinion_shard::Freshness;
 use pinion_state::catalog::FIRST_EPOCH;
 use pinion_state::operation::Operation;
 use pinion_state::{CoreId, Identity, Read, Reply, ReplyError, Role};
@@ -409,14 +409,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Appends a read.
-pub fn put_read(
-    out: &mut Vec<u8>,
-    group: GroupId,
-    flight: u32,
-    index: u32,
-    after: After,
-    read: &Read<'_>,
-) {
+pub fn put_read(out: &mut Vec<u8>, group: GroupId, flight: u32, index: u32, after: After, read: &Read<'_>) {
     put_read_in_epoch(out, (group, FIRST_EPOCH), (flight, index), after, read);
 }
 
@@ -649,7 +642,14 @@ mod tests {
     #[test]
     fn forged_items_are_refused_or_read() {
         let (mut sound, mut rng) = (Vec::new(), fastrand::Rng::with_seed(1));
-        put_read(&mut sound, GroupId(16), 3, 4, After::Batch { position: 7 }, &Read::Get { key: Key::new(b"key") });
+        put_read(
+            &mut sound,
+            GroupId(16),
+            3,
+            4,
+            After::Batch { position: 7 },
+            &Read::Get { key: Key::new(b"key") },
+        );
         put_batch(&mut sound, GroupId(17), b"a batch");
         for reply in
             [Reply::Array(2), Reply::Bulk(b"value"), Reply::Nested(&[2, 1, 0, 0, 0, 9]), Reply::Int(5)]

@@ -4,7 +4,7 @@
 //! if a group could lose its quorum without it, or if it may have the only copies of S3 objects.
 
 use pinion_protocol::handshake::Change;
-use pinion_shard::{Led, Unchanged};
+use pinion_shard::{Groups, Led, Unchanged};
 use pinion_state::members::Level;
 use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, CoreId, NodeId};
 use pinion_wal::GroupId;
@@ -51,10 +51,12 @@ impl Cluster {
                  where only two vote, add a third first"
             )),
             _ if let Some(why) = objects_at_risk => Err(why),
-            Change::Join(gone) => match owner.check_level(level).and_then(|()| owner.admit(node, gone.map(NodeId))) {
-                Err(Unchanged::FullAtLevel) if level_may_rise => Ok(()),
-                admitted => admitted.or_else(refusal),
-            },
+            Change::Join(gone) => {
+                match owner.check_level(level).and_then(|()| owner.admit(node, gone.map(NodeId))) {
+                    Err(Unchanged::FullAtLevel) if level_may_rise => Ok(()),
+                    admitted => admitted.or_else(refusal),
+                }
+            }
             Change::JoinAsReader => match owner.check_level(level).and_then(|()| owner.admit_reader(node)) {
                 Err(Unchanged::Readers) if level_may_rise => Ok(()),
                 admitted => admitted.or_else(refusal),
@@ -73,7 +75,8 @@ impl Peering {
         owner: &Groups,
         is_there: &dyn Fn(&NodeId) -> bool,
     ) -> Option<GroupId> {
-        let members = Some(owner.cluster_members()).filter(|members| members.has(gone) && !members.is_reader(gone))?;
+        let members =
+            Some(owner.cluster_members()).filter(|members| members.has(gone) && !members.is_reader(gone))?;
         let all: Vec<u64> = members.replicas.iter().map(|member| member.node().0).collect();
         let depend = |voters: &[u64]| {
             let known = || voters.iter().copied().filter(|voter| *voter > 0).map(NodeId);

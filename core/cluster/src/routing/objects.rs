@@ -38,7 +38,6 @@ struct Store {
 
 impl Objects {
     /// Announces that the node has a store, which must answer the returned requests.
-    #[doc(hidden)]
     pub fn enable(&self, cluster_view: Arc<ClusterView>, layout: &Layout) -> mpsc::Receiver<Fetch> {
         let (fetches, receiver) = mpsc::channel(FETCHES_MAX);
         let (cluster, replication_factor) = (layout.cluster.0, layout.replication_factor);
@@ -56,7 +55,6 @@ impl Objects {
     }
 
     /// The members, as this node knows them.
-    #[doc(hidden)]
     pub fn view(&self) -> Option<View> {
         let store = self.0.get()?;
         let (list, catalog) = (store.cluster_view.members(), store.cluster_view.catalog()?);
@@ -80,14 +78,12 @@ impl Objects {
     }
 
     /// The setting `dead-after`, unless the operator has turned repairs off.
-    #[doc(hidden)]
     pub fn dead_after_ms(&self) -> Option<u64> {
         let catalog = self.0.get()?.cluster_view.catalog()?;
         let value = |name| Setting::named(name).expect("it is a setting").value(&catalog.settings);
         value("dead-after").filter(|_| value("scheduler") == Some(1) && value("repair-jobs") != Some(0))
     }
 
-    #[doc(hidden)]
     pub fn report(&self, health: Health) {
         if let Some(store) = self.0.get() {
             *store.health.lock().unwrap_or_else(PoisonError::into_inner) = health;
@@ -95,7 +91,6 @@ impl Objects {
     }
 
     /// The last report. If the members have changed since, all count as behind.
-    #[doc(hidden)]
     pub fn health(&self) -> Option<Health> {
         let placement = self.view()?.placement;
         let health = self.0.get()?.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -110,7 +105,6 @@ impl Objects {
     }
 
     /// Takes the id of the node's encryption key if no file waits for a new key.
-    #[doc(hidden)]
     pub fn report_rekeyed(&self, key: Option<String>) {
         if let Some(store) = self.0.get() {
             *store.rekeyed.lock().unwrap_or_else(PoisonError::into_inner) =
@@ -119,7 +113,6 @@ impl Objects {
     }
 
     /// The last such id, or `pending`. `None` without an S3 gateway, and below the feature level that it needs.
-    #[doc(hidden)]
     pub fn rekeyed(&self) -> Option<String> {
         let store = self.0.get().filter(|store| store.cluster_view.level() >= REKEYING)?;
         store.rekeyed.lock().unwrap_or_else(PoisonError::into_inner).clone()

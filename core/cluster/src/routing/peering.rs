@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use pinion_io::Mono;
 use pinion_protocol::handshake::{Handshake, PROTOCOL_OF_COPIES};
+use pinion_shard::Groups;
 use pinion_state::{CoreId, NodeId};
 use pinion_wal::{GroupId, Term};
 
@@ -108,7 +109,8 @@ impl Peering {
     /// Queues the Raft frames of this core's groups, and takes over their members and leaders.
     pub fn follow_groups(&mut self, owner: &mut Groups, now: Mono) {
         let Self { links, leaders, version, .. } = self;
-        if owner.cluster_members().version > links.members_version() { links.follow(owner.cluster_members());
+        if owner.cluster_members().version > links.members_version() {
+            links.follow(owner.cluster_members());
             *version = None;
         }
         if links.is_ahead() {
@@ -120,9 +122,9 @@ impl Peering {
         for (group, led) in owner.take_leaders() {
             leaders.note(group, led);
         }
-        let ceiling_time_ms = owner.machine(pinion_state::CLOCK_GROUP).map(|clock| clock.state().ceiling_time_ms);
-if let Some(time_ms) = ceiling_time_ms.filter(|&ms| ms > leaders.ceiling_time_ms.load(Relaxed))
-        {
+        let ceiling_time_ms =
+            owner.machine(pinion_state::CLOCK_GROUP).map(|clock| clock.state().ceiling_time_ms);
+        if let Some(time_ms) = ceiling_time_ms.filter(|&ms| ms > leaders.ceiling_time_ms.load(Relaxed)) {
             leaders.ceiling_time_ms.store(time_ms, Relaxed);
         }
     }

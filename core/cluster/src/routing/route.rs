@@ -84,14 +84,12 @@ impl Routes {
     }
 
     /// Whether each slot has the same group, core and epoch in both.
-    #[doc(hidden)]
     pub fn has_ranges_of(&self, other: &Self) -> bool {
         self.groups() == other.groups() && self.epochs[..self.ranges] == other.epochs[..other.ranges]
     }
 
     /// The place of a data group, with slots or without.
     #[inline]
-    #[doc(hidden)]
     pub fn find(&self, group: GroupId) -> Option<usize> {
         // That is where a group stands as long as no range before it has changed.
         let founded = group.0.wrapping_sub(FIRST_DATA_GROUP.0) as usize;
@@ -103,13 +101,11 @@ impl Routes {
 
     /// The epoch that a request to a group carries.
     #[inline]
-    #[doc(hidden)]
     pub fn epoch_of(&self, group: GroupId) -> u64 {
         self.find(group).map_or(0, |place| self.epochs[place])
     }
 
     /// Whether a group has existed, and is gone for ever.
-    #[doc(hidden)]
     pub fn is_retired(&self, group: GroupId) -> bool {
         (FIRST_DATA_GROUP..self.next_group).contains(&group)
             && self.find(group).is_none()
@@ -117,7 +113,6 @@ impl Routes {
     }
 
     /// [`Routes::groups`], followed by the data groups without slots.
-    #[doc(hidden)]
     pub fn all(&self) -> &[Route] {
         &self.all
     }
@@ -146,7 +141,6 @@ impl Routes {
     }
 
     /// The group that owns all these slots, if one does.
-    #[doc(hidden)]
     pub fn owner_of(&self, slots: std::ops::RangeInclusive<Slot>) -> Option<Route> {
         Some(self.of_slot(*slots.start())).filter(|&route| route == self.of_slot(*slots.end()))
     }

@@ -8,13 +8,11 @@ use super::maps::Caller;
 impl Cluster {
     /// Whether this node is cut off from the majority. It then leads no slots, and a keyspace command
     /// would succeed without covering anything.
-    #[doc(hidden)]
     pub fn is_cut_off(&self) -> bool {
         self.health.is_all_down()
     }
 
     /// Whether the [scope](Cluster::scope) of some client may be less than all groups.
-    #[doc(hidden)]
     pub fn has_scopes(&self) -> bool {
         self.advertising.as_ref().is_some_and(|it| self.peering.is_some() || !it.core_ports.is_empty())
     }
@@ -23,7 +21,6 @@ impl Cluster {
     /// `port` means. A cluster client sends such a command to every primary and combines the replies,
     /// so each address covers only its own slots. A read replica covers those of the primary under which
     /// it is listed. Any other client means all groups.
-    #[doc(hidden)]
     pub fn scope(&self, port: Option<u16>) -> impl Iterator<Item = usize> + '_ {
         self.scope_since(port, Mono(u64::MAX))
     }

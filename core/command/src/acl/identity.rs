@@ -42,7 +42,6 @@ impl Identity {
     }
 
     /// It stands for any user without restrictions. No connection has it.
-    #[doc(hidden)]
     #[must_use]
     pub fn unrestricted() -> Self {
         Self::with_all_rights(User::new(GATEWAY_ID - 1, b"(unrestricted)".to_vec()))

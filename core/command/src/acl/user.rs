@@ -115,7 +115,6 @@ impl User {
     }
 
     /// Whether the user is enabled and this is one of its passwords. False for a `nopass` user.
-    #[doc(hidden)]
     pub fn is_protected_by(&self, password: &Hash) -> bool {
         !self.no_password && self.accepts(password)
     }
@@ -225,7 +224,6 @@ impl User {
     }
 
     /// Whether any of its selectors allows a channel or a pattern.
-    #[doc(hidden)]
     pub fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         std::iter::once(&self.root)
             .chain(&self.selectors)
@@ -233,7 +231,6 @@ impl User {
     }
 
     /// Whether any of its selectors allows reading a key. `None` stands for a key of unknown name.
-    #[doc(hidden)]
     pub fn may_read_key(&self, name: Option<&[u8]>) -> bool {
         let allows = |selector: &Selector| {
             selector.reads_all_keys() || name.is_some_and(|name| selector.reads_key(name))

@@ -41,7 +41,6 @@ impl Users {
     }
 
     /// The version of the cluster's accounts that these users are, or 0 if they are the node's own.
-    #[doc(hidden)]
     #[must_use]
     pub const fn shared_version(&self) -> u64 {
         self.shared_version

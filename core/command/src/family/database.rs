@@ -100,7 +100,6 @@ impl<'a> BetweenDatabases<'a> {
     }
 
     /// Parses the remaining arguments, and returns the action that they stand for.
-    #[doc(hidden)]
     pub fn resolve(&self, databases: Databases) -> Parsed<'a> {
         let (database, replace) = match self.kind {
             Between::Move => (self.move_target(databases)?, false),

@@ -73,12 +73,10 @@ pub enum Callee {
 
 impl ScriptAsk {
     /// Whether it may change keys or libraries.
-    #[doc(hidden)]
     pub const fn writes(self) -> bool {
         matches!(self, Self::Run { is_read_only: false, .. }) || self.changes_libraries()
     }
 
-    #[doc(hidden)]
     pub const fn changes_libraries(self) -> bool {
         use ScriptAsk as S;
         matches!(

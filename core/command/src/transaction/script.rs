@@ -73,7 +73,6 @@ impl ReplyPlan {
     }
 
     /// The plan of a single pub/sub command that waits for a job.
-    #[doc(hidden)]
     pub fn of_deferred(ask: PubSubAsk, request: &Request<'_>) -> Self {
         Self { sources: vec![Source::Deferred(ask, request.into())], is_bare: true, ..Self::default() }
     }

@@ -72,13 +72,11 @@ impl Network {
     }
 
     /// Changes the encryption key of these nodes.
-    #[doc(hidden)]
     pub fn use_key(&self, nodes: impl IntoIterator<Item = u64>, key: &str) {
         self.keys.borrow_mut().extend(nodes.into_iter().map(|node| (node, key.to_owned())));
     }
 
     /// Whether all members report that they use this key, and that no file waits for a new one.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_rekeyed(&self, key: &str) -> bool {
         let reports = self.rekeyed.borrow();

@@ -38,7 +38,6 @@ fn missing_replicas(condition: &Condition, figures: &CoreFigures) -> usize {
 }
 
 /// The metrics in the OpenMetrics text format, without its end.
-#[doc(hidden)]
 #[must_use]
 pub fn health_metrics(board: &Board, answers: &[Option<CoreFigures>]) -> String {
     let Conditions { cores, space, volumes, certificates, .. } = board.conditions().clone();

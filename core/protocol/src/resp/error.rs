@@ -54,7 +54,6 @@ pub enum ProtocolError {
 
 impl ProtocolError {
     /// Whether a well-formed request is too large. Its client is probably still sending it.
-    #[doc(hidden)]
     pub const fn is_size_limit(self) -> bool {
         matches!(self, Self::RequestTooBig | Self::ArgumentTooBig | Self::TooManyArguments)
     }

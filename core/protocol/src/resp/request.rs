@@ -61,7 +61,6 @@ impl From<&Request<'_>> for OwnedRequest {
 
 impl OwnedRequest {
     /// The request whose arguments are `bytes`, cut at `ends`. There must be an argument.
-    #[doc(hidden)]
     pub fn from_parts(bytes: Vec<u8>, ends: &[usize]) -> Self {
         let mut start = 0;
         let span = |&end: &usize| {

@@ -134,13 +134,11 @@ impl Identity {
     }
 
     /// When its chain of certificates expires, in Unix seconds.
-    #[doc(hidden)]
     #[must_use]
     pub const fn expiry(&self) -> Option<u64> {
         self.1
     }
 
-    #[doc(hidden)]
     pub fn config(&self) -> Arc<ServerConfig> {
         self.0.clone()
     }

@@ -145,7 +145,6 @@ impl NodeIdentity {
     }
 
     /// What a connection to the node at `endpoint` is made with.
-    #[doc(hidden)]
     pub fn dialing_to(&self, endpoint: &Endpoint) -> Result<(Arc<ClientConfig>, ServerName<'static>), Error> {
         Ok((self.dialing.clone(), server_name(endpoint)?))
     }

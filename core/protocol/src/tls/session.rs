@@ -194,12 +194,6 @@ impl Session {
         std::mem::take(&mut self.outgoing)
     }
 
-    /// Whether there is any of that.
-    #[must_use]
-    pub const fn has_outgoing(&self) -> bool {
-        !self.outgoing.is_empty()
-    }
-
     /// Appends `plain` to `out`, as records.
     ///
     /// # Errors

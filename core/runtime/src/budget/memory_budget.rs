@@ -116,7 +116,6 @@ impl MemoryBudget {
 
     /// Reserves memory for the program's code and heaps. If the unassigned rest is too small, it takes up to
     /// two fifths of the cache, and then up to a quarter of the memtables. Call it last.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_program(mut self) -> Self {
         let missing =

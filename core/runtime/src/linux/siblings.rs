@@ -83,7 +83,6 @@ impl Siblings {
     }
 
     /// The time, by the clock of the cores.
-    #[doc(hidden)]
     #[must_use]
     pub fn now(&self) -> pinion_io::Mono {
         let mut clock = self.clock;
@@ -174,7 +173,6 @@ impl Siblings {
     }
 
     /// Gives a core a client that no listener has accepted. Returns false if there are `clients_max` already.
-    #[doc(hidden)]
     pub fn adopt(&self, arrival: Arrival, clients_max: usize) -> bool {
         let is_admitted = self.admit(clients_max);
         if is_admitted {

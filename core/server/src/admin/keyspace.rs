@@ -68,9 +68,7 @@ impl Counts {
     /// When a count must be begun or answered.
     pub fn next_deadline(&self) -> Option<Mono> {
         match &self.running {
-            Some(Running { counting: Some(counting), deadline, .. }) if !counting.is_finished() => {
-                Some(*deadline)
-            }
+            Some(Running { counting, deadline, .. }) if !counting.is_finished() => Some(*deadline),
             None if let Some(next) = &self.next => Some(next.looks_at),
             None if self.waiting.is_empty() => None,
             _ => Some(Mono(0)),

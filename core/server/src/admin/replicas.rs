@@ -68,7 +68,8 @@ pub struct CoreStatus {
 impl Context<'_> {
     pub fn describe_groups(&self, detail: &[u8], out: &mut Vec<u8>) {
         let first = u32::from_le_bytes(detail.try_into().expect("a group"));
-        let replicas = self.owner.statuses(GroupId(first)..GroupId(first.saturating_add(PAGE_GROUPS))).collect();
+        let replicas =
+            self.owner.statuses(GroupId(first)..GroupId(first.saturating_add(PAGE_GROUPS))).collect();
         let declines = self.owner.declines().map(str::to_owned);
         let status = CoreStatus { declines, is_full: self.owner.log().writable().is_err(), replicas };
         serde_json::to_writer(out, &status).expect("a status is numbers and text");
@@ -118,7 +119,7 @@ impl Context<'_> {
     pub fn change_group(&mut self, detail: &[u8], out: &mut Vec<u8>) {
         let words = if detail == RESET_TIME {
             let has_catalog = self.owner.replica_health(pinion_state::CATALOG_GROUP).is_some();
-has_catalog.then(|| words_of(self.owner.reset_expiry_time(), &NotReset::Later))
+            has_catalog.then(|| words_of(self.owner.reset_expiry_time(), &NotReset::Later))
         } else {
             let outcome = self.obey(&String::from_utf8_lossy(detail).to_ascii_lowercase());
             outcome.map(|outcome| words_of(outcome, &Refusal::Later))
@@ -130,7 +131,7 @@ has_catalog.then(|| words_of(self.owner.reset_expiry_time(), &NotReset::Later))
         let words: Vec<&str> = line.split(' ').collect();
         let (group, node) = (GroupId(words[0].parse().ok()?), |word| member_id(word).map(NodeId));
         self.owner.replica_health(group)?;
-let order = match words[1..] {
+        let order = match words[1..] {
             ["transfer", "any"] => return Some(self.owner.pin_leader(group, None)),
             ["transfer", to] => return Some(self.owner.pin_leader(group, Some(node(to)?))),
             ["add-learner", new, _] => Order::AddLearner(node(new)?),

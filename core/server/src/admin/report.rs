@@ -12,9 +12,11 @@ use pinion_metrics::command_stats::CommandStats;
 use pinion_metrics::counters::Counters;
 use pinion_metrics::stages::{STAGES, Stage, StageFigures};
 use pinion_metrics::stalls::{CLASSES, PHASE_COUNT};
-use pinion_metrics::{Observer, TurnClock, slow, storage};
+use pinion_metrics::storage::{self, Storage};
+use pinion_metrics::{Observer, TurnClock, slow};
 use pinion_protocol::resp::{Encoder, Protocol, Request};
 use pinion_runtime::ConnId;
+use pinion_shard::{Groups, ReplicaHealth};
 use pinion_state::CoreId;
 
 use super::{Context, keyspace, sample};
@@ -340,25 +342,18 @@ impl Context<'_> {
             stalls: &stalls.join(","),
         };
         let primary = self.cluster.upstream();
-        let cluster =
-            Some((self.owner.layout().cluster, self.owner.cluster_view().level()));
-        info::render(primary.as_ref(), cluster, &seen, self.settings, self.clock.now, sections)
-            + &key_counts
+        let cluster = Some((self.owner.layout().cluster, self.owner.cluster_view().level()));
+        info::render(primary.as_ref(), cluster, &seen, self.settings, self.clock.now, sections) + &key_counts
     }
 }
 
 /// The counters, with what is held at this moment.
-pub fn counters(
-    router: &ReplyRouter,
-    owner: &Groups,
-    observer: &Observer,
-    clock: &TurnClock,
-) -> Counters {
+pub fn counters(router: &ReplyRouter, owner: &Groups, observer: &Observer, clock: &TurnClock) -> Counters {
     let count = |has: fn(&ReplicaHealth) -> bool| {
-owner.ids().filter(|&id| owner.replica_health(id).is_some_and(has)).count() as u64
-};
-let (engine, (hits, misses)) = (owner.engine(), owner.lookups());
-let expiry_offset_ms = owner.expiry_offset_ms().unwrap_or(0);
+        owner.ids().filter(|&id| owner.replica_health(id).is_some_and(has)).count() as u64
+    };
+    let (engine, (hits, misses)) = (owner.engine(), owner.lookups());
+    let expiry_offset_ms = owner.expiry_offset_ms().unwrap_or(0);
     let [commands_per_second, input_bytes_per_second, output_bytes_per_second] =
         observer.rates(&router.counters, clock);
     Counters {
@@ -370,7 +365,8 @@ let expiry_offset_ms = owner.expiry_offset_ms().unwrap_or(0);
         log_bytes: owner.log().retained_bytes(),
         proposal_bytes: owner.proposal_bytes() as u64,
         groups: owner.ids().count() as u64,
-        groups_damaged: count(|health| matches!(health, ReplicaHealth::Damaged(_))) + owner.groups_without_rows() as u64,
+        groups_damaged: count(|health| matches!(health, ReplicaHealth::Damaged(_)))
+            + owner.groups_without_rows() as u64,
         groups_halted: count(|health| matches!(health, ReplicaHealth::Halted(_))),
         groups_changing: owner.groups_changing() as u64,
         groups_compacting: owner.groups_compacting() as u64,

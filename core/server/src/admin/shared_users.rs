@@ -253,7 +253,7 @@ impl Context<'_> {
     #[inline(never)]
     pub fn install_shared_users(&mut self, ticket: u64) {
         let (cluster_view, now) = (self.owner.cluster_view().clone(), self.clock.now.mono);
-let groups = &mut *self.owner;
+        let groups = &mut *self.owner;
         if let Some(accounts) = cluster_view.accounts.get() {
             let has_lease = now < cluster_view.accounts.lease_end();
             let files = cluster_view.accounts.take_files();

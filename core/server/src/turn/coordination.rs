@@ -61,7 +61,8 @@ impl Core {
         let gathering = self.sender().split(conn, command, keyed);
         // Only a member keeps the later writes of a connection back until its reads are answered.
         let may_repeat = !keyed.kind.writes() && self.cluster.peering.is_some();
-        if may_repeat { let cluster_view = self.owner.cluster_view().clone();
+        if may_repeat {
+            let cluster_view = self.owner.cluster_view().clone();
             let (database, operation) = (self.databases(conn).selected, keyed.operation());
             let read = Box::new(SplitRead { cluster_view, database, operation });
             self.connections.router.gatherings.get_mut(gathering).split_read = Some(read);

@@ -4,6 +4,7 @@
 use pinion_metrics::figures::{CommandFigures, CoreFigures, Distribution};
 use pinion_metrics::stages::STAGES;
 use pinion_metrics::stalls::CLASSES;
+use pinion_metrics::storage::Storage;
 use pinion_wal::GroupId;
 
 use super::Core;

@@ -19,7 +19,10 @@ impl Core {
     #[inline]
     pub(super) fn follow_catalog(&mut self) {
         let seen = std::mem::replace(&mut self.catalog_changes, self.owner.catalog_changes());
-if seen != self.catalog_changes && let Some(catalog) = self.owner.catalog() { let routes = Routes::new(catalog, self.owner.layout());
+        if seen != self.catalog_changes
+            && let Some(catalog) = self.owner.catalog()
+        {
+            let routes = Routes::new(catalog, self.owner.layout());
             self.reroute(routes);
         }
     }

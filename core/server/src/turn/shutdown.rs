@@ -55,7 +55,7 @@ impl Core {
     /// Advances a stop. Ends the core when the stop is complete, or when its disk has failed.
     pub(super) fn end_if_over(&mut self, outbox: &mut Outbox) {
         if let Some(why) = self.owner.stopped().map(ToString::to_string).or_else(|| self.owner.retirement()) {
-            self.owner.engine().stop_helping();
+            _ = self.owner.engine().stop_helping();
             return outbox.finish(Exit::Poisoned(why));
         }
         let Some(began) = self.shutdown.began else { return };

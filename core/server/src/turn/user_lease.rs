@@ -52,7 +52,7 @@ pub(super) struct UserLease {
 impl UserLease {
     pub fn next_deadline(&self, now: Mono, connections: &Connections) -> Option<Mono> {
         let poll = self.next_recheck.map(|_| now.plus_millis(POLL_MS));
-        poll.or(self.Some(end).filter(|_| connections.has_parked_clients()))
+        poll.or(self.end.filter(|_| connections.has_parked_clients()))
     }
 }
 
@@ -81,7 +81,7 @@ impl Core {
     #[inline]
     pub(super) fn look_at_user_lease(&mut self, now: Mono) {
         let end = self.owner.cluster_view().accounts.lease_end();
-let is_missing = end <= now;
+        let is_missing = end <= now;
         if is_missing && !self.user_lease.is_missing {
             self.connections.drain_listeners();
             self.connections.end_parked_waits();

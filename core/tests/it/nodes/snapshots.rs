@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pinion_lsm::Timestamp;
 use pinion_server_testkit::Node;
 use pinion_shard::directory::recovery::{RecoveryError, Restore};
-use pinion_state::encoding::released::Row;
+use pinion_state::Row;
 use pinion_state::layout::Bootstrap;
 use pinion_state::snapshot::{Cut, Page};
 use pinion_state::{ClusterId, NodeId, decode_row};

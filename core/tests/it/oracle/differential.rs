@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use pinion_command::{Action, Spec, key_uses};
 use pinion_protocol::resp;
-use pinion_state::ValueType;
+use pinion_state::KeyType;
 use pinion_state::rdb::{self, Format};
 use pinion_testkit::seeds;
 
@@ -359,8 +359,7 @@ pub(super) fn exchange(
         }
         restore(pair[1], key, &left)?;
         // Pinion's payloads have the format of Redis 7.0, which lacks the active time of consumers.
-        let is_stream =
-            Format::of(right[0], rdb::VERSION).is_some_and(|it| it.value_type == ValueType::Stream);
+        let is_stream = Format::of(right[0], rdb::VERSION).is_some_and(|it| it.value_type == KeyType::Stream);
         compare_value(pair, if is_stream { Reference::Redis7 } else { reference }, key)
             .map_err(|difference| format!("after RESTORE: {difference}"))?;
         if is_portable && reference != Reference::Redis7 {

@@ -106,8 +106,7 @@ fn a_turn_carries_out_few_scans_of_bits() {
     clients.iter().for_each(|&client| node.send(client, &pipeline));
     let (expected, mut before, mut most) = (":0\r\n".repeat(400), 0, 0);
     assert!(node.run_until(MILLIS, |node| {
-        let reads =
-            node.machines().flat_map(|core| core.owner().loads()).map(|range| range.load.reads).sum();
+        let reads = node.machines().flat_map(|core| core.owner().loads()).map(|range| range.load.reads).sum();
         most = u64::max(most, reads - std::mem::replace(&mut before, reads));
         clients.iter().all(|&client| node.received(client) == expected.as_bytes())
     }));

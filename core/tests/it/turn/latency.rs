@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use pinion_config::Live;
 use pinion_io::Mono;
 use pinion_io::disk::OpKind;
-use pinion_io::task::Class;
+use pinion_io::task::{Class, Spawner};
 use pinion_mesh::publish::Published;
 use pinion_metrics::series::{Sample, Series};
 use pinion_runtime::{Action, ConnId, Event, Inbox, Machine, Outbox};
 use pinion_server_testkit::{Node, NodeOptions};
-use pinion_state::Now;
 use pinion_testkit::disk::{Fault, Faults, Rule, SimDisk};
 
 use super::*;
@@ -313,9 +312,10 @@ fn idle_node() -> (Node, Spawner) {
 #[test]
 fn background_slices_are_short_but_behind_a_long_turn() {
     let (mut node, spawner) = idle_node();
-let (now, ticks, of_task) = (node.now(), node.ticks().clone(), node.ticks().clone());
+    let (now, ticks, of_task) = (node.now(), node.ticks().clone(), node.ticks().clone());
     spawner.spawn(Class::Raft, async move { of_task.set(Mono(of_task.peek()).plus_micros(300)) });
-    spawner.clone().spawn(Class::Background, async move { loop {
+    spawner.clone().spawn(Class::Background, async move {
+        loop {
             spawner.pace().await;
         }
     });
@@ -335,7 +335,7 @@ let (now, ticks, of_task) = (node.now(), node.ticks().clone(), node.ticks().clon
 #[test]
 fn replies_leave_before_background_work_begins() {
     let (mut node, spawner) = idle_node();
-let begun = Rc::new(Cell::new(false));
+    let begun = Rc::new(Cell::new(false));
     let of_task = begun.clone();
     spawner.spawn(Class::Background, async move { of_task.set(true) });
     let (now, core) = (node.now(), node.machine_mut(0));

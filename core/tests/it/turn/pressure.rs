@@ -265,7 +265,9 @@ fn arrays_beyond_the_budget_are_refused_whole() {
 /// O5: more writes than a group takes are answered with a typed, retryable error, each in its place.
 #[test]
 fn overload_is_answered_in_place_with_a_typed_error() {
-let mut host = plain_node(seed(13), 1, 1, World::default(), |settings| settings.budgets.proposals = Budget::fixed(4 << 20));
+    let mut host = plain_node(seed(13), 1, 1, World::default(), |settings| {
+        settings.budgets.proposals = Budget::fixed(4 << 20)
+    });
     let clients: Vec<_> = (0..4).map(|_| connect_relaxed(&mut host, 0)).collect();
     slow_down_disk(&mut host, 400);
     let value = vec![b'v'; 512 << 10];
@@ -276,8 +278,6 @@ let mut host = plain_node(seed(13), 1, 1, World::default(), |settings| settings.
     host.run_until(500, |_| false);
     slow_down_disk(&mut host, 0);
     for &client in &clients {
-        
-
         host.send(client, &words("PING"));
     }
     host.run_until(500, |_| false);

@@ -79,7 +79,6 @@ impl<'a> Restore<'a> {
     }
 
     /// Raises the feature level of the new directory to that of the backup, so that no older release opens it.
-    #[doc(hidden)]
     pub fn require_level(&mut self, level: Level) {
         self.level = self.level.max(level);
     }

@@ -25,7 +25,6 @@ use crate::{Batch, BoxFuture, Control, Header, Kind, RangeId};
 
 /// What a hand-over logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum HandOverStep {
     /// The source stops serving.
     Fence(Fence),
@@ -39,7 +38,6 @@ pub enum HandOverStep {
 
 /// What the next entry waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Awaited {
     /// The rows of this checkpoint.
     Rows(Checkpoint),
@@ -83,7 +81,6 @@ impl HandOverStep {
 }
 
 /// Links the rows of a checkpoint into the tree of its target.
-#[doc(hidden)]
 #[inline(never)]
 pub fn ingest(tree: Tree, checkpoint: Checkpoint) -> BoxFuture<'static, Result<Ingestion, CheckpointError>> {
     Box::pin(async move {
@@ -205,7 +202,6 @@ impl Store {
 impl Apply {
     /// What the next entry waits for, if it is a step that cannot be applied yet.
     #[inline]
-    #[doc(hidden)]
     pub fn awaited(&self) -> Option<Awaited> {
         let Some(Waiting::Step(_, step)) = self.submitted.front() else { return None };
         let is_next = self.reading.is_none() && self.reorder_buffer.is_empty() && self.halted.is_none();
@@ -227,7 +223,6 @@ impl Apply {
     }
 
     /// Keeps the rows of a job until it is decided.
-    #[doc(hidden)]
     pub fn offer_rows(&mut self, job: u64, ingestion: Ingestion) {
         if self.state().tenure.decision.0 < job {
             self.store.handing.ingestion = Some((job, ingestion));
@@ -235,13 +230,11 @@ impl Apply {
     }
 
     /// Whether the rows of a job are ready to be adopted.
-    #[doc(hidden)]
     pub fn has_rows_of(&self, job: u64) -> bool {
         self.store.handing.ingestion.as_ref().is_some_and(|(ready, _)| *ready == job)
     }
 
     /// The step that adopts the rows of a checkpoint, and the state of their source, if they are ready.
-    #[doc(hidden)]
     pub fn adoption(&self, checkpoint: Checkpoint) -> Option<(HandOverStep, State)> {
         let (_, ingestion) =
             self.store.handing.ingestion.as_ref().filter(|_| self.has_rows_of(checkpoint.job))?;
@@ -250,13 +243,11 @@ impl Apply {
     }
 
     /// The fence whose checkpoint this replica has yet to make.
-    #[doc(hidden)]
     pub fn fence_to_checkpoint(&self) -> Option<&Fence> {
         self.state().tenure.fence.as_ref().filter(|fence| fence.job > self.store.handing.checkpointed)
     }
 
     /// Notes that the checkpoint of the current fence is made, or will not be. Its rows may then be released.
-    #[doc(hidden)]
     pub fn end_checkpoint(&mut self) {
         if let Some(job) = self.fence_to_checkpoint().map(|fence| fence.job) {
             self.store.handing.checkpointed = job;
@@ -264,7 +255,6 @@ impl Apply {
     }
 
     /// Applies nothing more to these rows. Unless the group is retired, another replica has to supply them.
-    #[doc(hidden)]
     pub fn stop(&mut self) -> Halt {
         self.halted
             .get_or_insert(Halt { index: self.applied.0.next(), cause: HaltCause::RowsMissing })
@@ -273,7 +263,6 @@ impl Apply {
 
     /// Withdraws what the tree was told about flushes. Call it before a snapshot replaces the rows: its range may
     /// include slots that were not flushed.
-    #[doc(hidden)]
     pub fn forget_flushes(&mut self) {
         // A table that is not followed yet would declare the flushes again.
         self.follow_flushes();
@@ -281,7 +270,6 @@ impl Apply {
     }
 
     /// Counts the parts of files that a hand-over has left unused as garbage, so that they are reclaimed.
-    #[doc(hidden)]
     pub fn note_cut_tables(&mut self) {
         let bytes = self.tree().cut_bytes() / 2;
         self.store.garbage.bytes = self.store.garbage.bytes.saturating_add(bytes);

@@ -33,7 +33,6 @@ pub struct Prepared<'a> {
     read: Read<'a>,
     database: u8,
     prefetch: Option<Prefetch<'a>>,
-    #[doc(hidden)]
     pub epoch: u64,
 }
 
@@ -44,7 +43,6 @@ impl<'a> Prepared<'a> {
         &self.read
     }
 
-    #[doc(hidden)]
     pub const fn database(&self) -> u8 {
         self.database
     }
@@ -55,7 +53,6 @@ impl<'a> Prepared<'a> {
     }
 
     /// The read as it was given to [`Apply::prepare`].
-    #[doc(hidden)]
     pub fn whole<'b>(&'b self, buffer: &'b mut Vec<u8>) -> Read<'b> {
         if self.database == 0 { self.read } else { self.read.in_database(self.database, buffer) }
     }
@@ -163,14 +160,12 @@ impl Future for PendingRead {
 
 impl Apply {
     /// Lets the following runs overwrite versions in place. Reads must then not go below [`Apply::history_start`].
-    #[doc(hidden)]
     #[inline]
     pub const fn allow_overwriting(&mut self, is_allowed: bool) {
         self.store.may_overwrite = is_allowed;
     }
 
     /// No version that is visible at this timestamp, or at a later one, has been overwritten.
-    #[doc(hidden)]
     #[must_use]
     pub const fn history_start(&self) -> Timestamp {
         self.store.history_start
@@ -212,7 +207,6 @@ impl Apply {
     }
 
     /// [`Apply::read`] for a trait object.
-    #[doc(hidden)]
     pub fn read_dyn(
         &self,
         prepared: &Prepared<'_>,

@@ -80,7 +80,6 @@ pub(super) enum Performed {
 
 /// The rows that were deleted since the tree was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Garbage {
     /// Their size, as far as it is known.
     pub bytes: u64,
@@ -595,7 +594,6 @@ impl Store {
 }
 
 /// Where the rows of the system database begin, and the element rows.
-#[doc(hidden)]
 pub const fn keyspace_guards() -> [[u8; 2]; 2] {
     [Keyspace::of_database(crate::SYSTEM_DATABASE).prefix(), REDIS_KEYSPACE.elements().prefix()]
 }

@@ -111,34 +111,29 @@ impl StreamedReply {
 
 impl Apply {
     /// Streams the replies above this size from now on.
-    #[doc(hidden)]
     #[inline]
     pub fn stream_replies_above(&self, bytes: Option<usize>) {
         self.store.streamed.whole_bytes_max.set(bytes);
     }
 
     /// The number of streamed replies that have not ended.
-    #[doc(hidden)]
     #[must_use]
     pub fn streamed_replies(&self) -> usize {
         self.store.streamed.open.borrow().len()
     }
 
     /// The number of replies that this replica has streamed since it was opened.
-    #[doc(hidden)]
     #[must_use]
     pub fn streamed_replies_total(&self) -> u64 {
         self.store.streamed.opened.get()
     }
 
     /// Ends all streamed replies.
-    #[doc(hidden)]
     pub fn end_streamed_replies(&self) {
         self.store.streamed.open.take();
     }
 
     /// Serves a `NextChunk`. Returns `None` if that reply has ended.
-    #[doc(hidden)]
     #[must_use]
     pub fn next_chunk(&self, NextChunk { id, offset, .. }: NextChunk<'_>) -> Option<PendingRead> {
         let open = &mut *self.store.streamed.open.borrow_mut();

@@ -12,7 +12,6 @@ use crate::{Key, Keyspace, Row};
 impl Apply {
     /// Passes the published row of each key to `each`. Returns `None` as soon as `each` does, or if a row
     /// is not in memory or lacks its value. The groups judge expiry by `times_ms`, so no key may expire between those.
-    #[doc(hidden)]
     pub fn read_together(
         keys: &[Key<'_>],
         groups: &[&Self],

@@ -124,7 +124,6 @@ pub enum Refusal {
 
 /// What the leader of a group reports. It repeats a report until the catalog shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Progress {
     /// The group whose nodes a hand-over uses has these voters.
     Located { job: u64, voters: Voters, members_version: u64 },
@@ -142,7 +141,6 @@ pub enum Progress {
 
 impl Job {
     /// The group on whose nodes a hand-over happens.
-    #[doc(hidden)]
     pub fn anchor(&self) -> u32 {
         match (&self.request, &self.hand_over) {
             (Request::Merge { .. }, Some(hand_over)) => hand_over.target,
@@ -287,7 +285,6 @@ impl Catalog {
     }
 
     /// Takes a report. One that is repeated or late changes nothing.
-    #[doc(hidden)]
     pub fn advance(&mut self, progress: Progress, now_ms: u64) {
         let Self { jobs, groups, .. } = self;
         match progress {

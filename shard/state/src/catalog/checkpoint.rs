@@ -4,7 +4,6 @@ const CHECKPOINT_PREFIX: &str = "handover-";
 
 /// The rows of a fenced source, as a directory of hard links. The target's replica removes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct Checkpoint {
     pub job: u64,
     pub source: u32,

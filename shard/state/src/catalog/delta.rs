@@ -15,7 +15,6 @@ type Changes<K, V> = BTreeMap<K, Option<V>>;
 /// of different releases arrive at the same catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct Delta {
     version: u64,
     next_group: u32,

@@ -34,7 +34,6 @@ pub enum Kind {
     Merge,
 }
 
-#[doc(hidden)]
 pub const KINDS: usize = Kind::Merge as usize + 1;
 
 impl Kind {
@@ -44,7 +43,6 @@ impl Kind {
         self.setting().name.trim_end_matches("-jobs")
     }
 
-    #[doc(hidden)]
     pub fn setting(self) -> &'static Setting {
         &SETTINGS[SETTINGS.len() - KINDS + self as usize]
     }
@@ -81,7 +79,6 @@ pub struct Setting {
 }
 
 /// The name of the only setting that needs feature level 2.
-#[doc(hidden)]
 pub const ELECTION_TIMEOUT: &str = "election-timeout";
 
 const ELECTION_MS: u64 = ELECTION_TICKS as u64 * TICK_MS;

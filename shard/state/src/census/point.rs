@@ -12,7 +12,6 @@ const HASH_BITS: u32 = CURSOR_BITS - SLOT_COUNT.ilog2();
 
 /// A database, followed by a SCAN cursor. Two keys rarely share a point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct Point(u64);
 
 impl Point {

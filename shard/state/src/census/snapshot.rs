@@ -18,7 +18,6 @@ const ROW_WORK_BYTES: usize = 1 << 10;
 const ROWS_PER_PACE: usize = 32;
 
 /// The metadata rows of a group at one timestamp. It pins their memtables and tables.
-#[doc(hidden)]
 pub struct Snapshot {
     view: View,
     at: Timestamp,
@@ -52,7 +51,6 @@ impl Page {
 }
 
 /// The result of counting.
-#[doc(hidden)]
 pub struct Counted {
     /// The keys that have not expired.
     pub count: KeyCount,
@@ -62,7 +60,6 @@ pub struct Counted {
 }
 
 /// The expired keys of each database.
-#[doc(hidden)]
 pub type Expired = BTreeMap<u8, Vec<Vec<u8>>>;
 
 impl Snapshot {

@@ -33,7 +33,6 @@ mod declare;
 mod argument;
 mod attempt;
 pub mod blocking;
-#[doc(hidden)]
 pub mod bloom;
 mod conditional;
 mod dictionary;
@@ -42,7 +41,6 @@ pub mod exec;
 pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
-#[doc(hidden)]
 pub mod json;
 pub mod keyspace;
 pub mod list;
@@ -215,7 +213,6 @@ impl<'a> Operation<'a> {
 
     /// Whether an argument is a field or member above 32 KiB that the operation may add. That needs
     /// feature level 2: release 0.2 would store it in another form.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn adds_long_member(&self) -> bool {
@@ -223,7 +220,6 @@ impl<'a> Operation<'a> {
     }
 
     /// Whether release 0.2 could not decode it, or would store another form.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn needs_level_2(&self) -> bool {
@@ -239,7 +235,6 @@ impl<'a> Operation<'a> {
     }
 
     /// Whether it copies elements from one key to another. A session can do that for any number of them.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn copies_elements(&self) -> bool {
@@ -253,7 +248,6 @@ impl<'a> Operation<'a> {
 
     /// The same operation, except that it comes back [displaced](crate::Displaced) if it is large. Returns `None`
     /// unless it is a STORE command or a range removal that a session can run in steps.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn as_attempt(&self) -> Option<OperationBuf> {
@@ -261,14 +255,12 @@ impl<'a> Operation<'a> {
     }
 
     /// Whether it is a ZREMRANGEBY command.
-    #[doc(hidden)]
     #[must_use]
     pub fn removes_range(&self) -> bool {
         self.0.starts_with(&sorted_set::ZRemRange::OPCODE)
     }
 
     /// Whether a session can run it on any number of elements.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_run_in_steps(&self) -> bool {
         self.copies_elements() || self.0[0] == attempt::FAMILY || attempt::Attempt::of(*self).is_some()
@@ -311,7 +303,6 @@ impl<'a> Operation<'a> {
     }
 
     /// Its key, if its opcode shows that it uses exactly one.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn only_key(&self) -> Option<&'a [u8]> {
@@ -373,7 +364,6 @@ impl<'a> Argument<'a> for Operation<'a> {
 
 /// Anything that can run in a transaction context.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub enum Program<'a> {
     Operation(Operation<'a>),
     Command(Command<'a>),

@@ -73,13 +73,11 @@ impl Keyspace {
     }
 
     /// The keyspace that holds the element rows of this one's collections.
-    #[doc(hidden)]
     pub const fn elements(self) -> Self {
         Self { kind: self.kind | ELEMENTS, id: self.id }
     }
 
     /// The first bytes of all its row keys.
-    #[doc(hidden)]
     pub const fn prefix(self) -> [u8; 2] {
         [self.kind, self.id]
     }
@@ -91,13 +89,11 @@ pub(crate) fn is_element(encoded: &[u8]) -> bool {
 }
 
 /// The common prefix of the element rows of one generation of a key.
-#[doc(hidden)]
 pub fn element_prefix(keyspace: Keyspace, key: &Key<'_>, generation: Timestamp) -> Vec<u8> {
     key.row(keyspace, RowKind::Metadata).element_prefix(generation)
 }
 
 /// The smallest byte string that is greater than all that begin with `prefix`.
-#[doc(hidden)]
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let last = prefix.iter().rposition(|&byte| byte < u8::MAX).expect("no keyspace has the kind 255");
     [&prefix[..last], &[prefix[last] + 1]].concat()

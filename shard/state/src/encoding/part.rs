@@ -224,7 +224,6 @@ pub(crate) fn put_bulk_header(len: u32, out: &mut Vec<u8>) {
 }
 
 /// The length of the value with which `bytes` begin, and the rest of them. The value may be incomplete.
-#[doc(hidden)]
 #[must_use]
 pub fn split_bulk_header(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (len, rest) = bytes.strip_prefix(&[2])?.split_first_chunk()?;
@@ -232,7 +231,6 @@ pub fn split_bulk_header(bytes: &[u8]) -> Option<(usize, &[u8])> {
 }
 
 /// The number of values that a reply lacks after further parts. `None` if they are malformed or too many.
-#[doc(hidden)]
 #[must_use]
 pub fn missing_after(mut missing: u64, mut bytes: &[u8]) -> Option<u64> {
     while !bytes.is_empty() {

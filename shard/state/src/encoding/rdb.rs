@@ -19,7 +19,6 @@
 mod collection;
 pub mod crc64;
 pub mod lzf;
-#[doc(hidden)]
 pub mod module;
 mod packed;
 mod stream;

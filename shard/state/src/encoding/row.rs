@@ -26,7 +26,6 @@ pub(crate) const DEADLINE_BYTES: usize = 3 * 8;
 /// What a key holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-#[non_exhaustive]
 pub enum KeyType {
     /// A string of bytes.
     String = 1,
@@ -128,7 +127,6 @@ impl<'a> Row<'a> {
     }
 
     /// The number of elements and their bytes, if the key has element rows.
-    #[doc(hidden)]
     pub fn totals(&self) -> Option<[u64; 2]> {
         let ([len, bytes, ..], _) = self.generation.and(Some(self.value))?.as_chunks() else { return None };
         Some([*len, *bytes].map(u64::from_le_bytes))

@@ -94,13 +94,11 @@ impl Layout {
     }
 
     /// The same layout with another home for a group, or without the group.
-    #[doc(hidden)]
     pub fn with_home(&self, group: GroupId, home: Option<Home>, catalog_version: u64) -> Self {
         self.with_homes(&[group], home.as_slice(), catalog_version)
     }
 
     /// The same for several groups, in ascending order.
-    #[doc(hidden)]
     pub fn with_homes(&self, groups: &[GroupId], new: &[Home], catalog_version: u64) -> Self {
         let founded = || {
             let home = |spec: &super::GroupSpec| Home {

@@ -78,14 +78,12 @@ impl Configuration {
     }
 
     /// Whether only the catalog has the list of members.
-    #[doc(hidden)]
     #[must_use]
     pub const fn omits_members(&self) -> bool {
         self.members.replicas.is_empty()
     }
 
     /// Whether it is that of a group in a [large](Members::is_large) cluster.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_of_large_cluster(&self) -> bool {
         self.omits_members() || self.members.is_large()
@@ -155,11 +153,6 @@ impl Configuration {
         }
     }
 
-    /// The members beside one, with a replica or without.
-    pub fn other_members(&self, than: ReplicaId) -> impl Iterator<Item = ReplicaId> {
-        self.members.all().filter(move |member| *member != than)
-    }
-
     /// The voters beside a replica.
     pub fn others(&self, than: ReplicaId) -> impl Iterator<Item = ReplicaId> {
         self.voters.iter().copied().filter(move |voter| *voter != than)
@@ -199,7 +192,6 @@ impl Configuration {
     }
 
     /// As [`Configuration::next`], with [`Rule::place_sharing`].
-    #[doc(hidden)]
     pub fn next_sharing(
         &self,
         wanted: &Members,
@@ -368,7 +360,6 @@ fn list(rest: &mut &[u8], count_max: usize) -> Option<Vec<ReplicaId>> {
 }
 
 /// What Raft is told so that it comes from one configuration to the next. `None`: voters changed otherwise than by a joint configuration.
-#[doc(hidden)]
 pub fn changes(from: &ConfState, to: &ConfState) -> Option<Vec<ConfChangeV2>> {
     if from == to {
         return Some(Vec::new());

@@ -16,18 +16,14 @@ impl Level {
     /// Adds the formats of release 0.3, such as fields and members above 32 KiB, and exec level 2.
     pub const LONG_MEMBERS: Self = Self(2);
     /// Group 0 may hold the users and access keys of the cluster.
-    #[doc(hidden)]
     pub const ACCOUNTS: Self = Self(2);
     /// Nodes tell each other which channels have subscribers.
-    #[doc(hidden)]
     pub const FILTERS: Self = Self(2);
     /// The election timeout is a cluster-wide setting.
     pub(crate) const ELECTION_TIMEOUT: Self = Self(2);
     /// A node deletes the tree of a group that has left it. In a large cluster, data groups omit the member list.
-    #[doc(hidden)]
     pub const VACANCIES: Self = Self(2);
     /// Nodes ask each other for their heat maps.
-    #[doc(hidden)]
     pub const LOAD_QUERIES: Self = Self(2);
     /// Adds the formats and peer messages of release 0.4, and exec level 3.
     pub const RELEASE_0_4: Self = Self(3);
@@ -86,7 +82,6 @@ impl Members {
     }
 
     /// Whether the list has changed since the cluster was founded, and is not just this replica.
-    #[doc(hidden)]
     pub fn has_others_than(&self, replica: ReplicaId) -> bool {
         self.version > 0 && !self.all().eq([replica])
     }

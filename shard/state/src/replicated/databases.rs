@@ -17,7 +17,6 @@ use crate::{Keyspace, Malformed, REDIS_KEYSPACE};
 
 /// The id and the commit timestamp of the last swap, for each database that was ever swapped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct DatabaseMap(Option<Arc<BTreeMap<u8, (u8, Timestamp)>>>);
 
 impl DatabaseMap {

@@ -32,7 +32,6 @@ impl Mark {
 
 /// The marks of a group, oldest first. Clones share their memory until one of them changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct FlushMarks(Arc<Vec<Mark>>);
 
 impl FlushMarks {

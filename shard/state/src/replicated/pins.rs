@@ -9,7 +9,6 @@ use crate::limits::PINS_MAX;
 
 /// The timestamp of each pinned snapshot, with the oracle's time at which its pin expires.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Pins(BTreeMap<u64, u64>);
 
 impl Pins {

@@ -61,7 +61,6 @@ pub(crate) enum Update {
 
 /// The open transactions of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Records {
     pub open: BTreeMap<TransactionId, RecordState>,
     /// The newest commit timestamp among the decisions that were removed while they were awaited.

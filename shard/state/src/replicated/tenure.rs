@@ -13,7 +13,6 @@ use crate::{Header, Keyspace, SLOT_COUNT};
 
 /// In which epoch a group holds its range, and how far its hand-overs have come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Tenure {
     /// The job that last ended here as a source, or was adopted here.
     pub epoch: u64,
@@ -30,7 +29,6 @@ pub struct Tenure {
 
 /// A hand-over that has stopped its source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Fence {
     pub job: u64,
     pub target: u32,

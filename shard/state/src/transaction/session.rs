@@ -202,7 +202,6 @@ impl Session {
     }
 
     /// Whether its exec level can run an operation.
-    #[doc(hidden)]
     #[must_use]
     pub fn allows(&self, operation: Operation<'_>) -> bool {
         self.tx.context().env.level >= Level::LONG_MEMBERS.exec_level() || !operation.needs_level_2()
@@ -263,7 +262,6 @@ impl Session {
 
     /// Like [`Session::run`], for the only operation of a job. If the session has no other job, it may build a
     /// collection of any size.
-    #[doc(hidden)]
     pub fn run_only<'a>(
         &'a mut self,
         keyspace: Keyspace,
@@ -293,7 +291,6 @@ impl Session {
     }
 
     /// Fetches rows for the `rest` of a block, if that is due before its step with this index.
-    #[doc(hidden)]
     pub fn fetch_ahead<'a>(
         &'a mut self,
         index: usize,
@@ -307,14 +304,12 @@ impl Session {
 
     /// Makes the commit set `flag` if later sessions of this core can pass its locks. A session with one job also sets it
     /// once it writes in steps, because it then needs little memory but much time.
-    #[doc(hidden)]
     pub fn report_append(&mut self, flag: Rc<Cell<bool>>) {
         self.is_appended = flag;
     }
 
     /// Makes the commit depend on a string that was read without a lock, and that never returns to an earlier value.
     /// The commit reads it again while it holds all its locks, which is the moment at which the jobs take effect.
-    #[doc(hidden)]
     pub fn assume(&mut self, keyspace: Keyspace, key: &'static [u8], value: &[u8]) {
         if !self.assumptions.iter().any(|known| (known.0, known.1, &known.2[..]) == (keyspace, key, value)) {
             self.assumptions.push((keyspace, key, value.to_vec()));

@@ -43,10 +43,6 @@ struct GroupLoad {
     open: VecDeque<usize>,
 }
 
-/// How many batches were acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Acknowledged(pub u64);
-
 /// See the module page.
 #[derive(Clone, Debug)]
 pub struct Load {

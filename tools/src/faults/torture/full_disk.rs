@@ -83,18 +83,11 @@ impl fmt::Display for Report {
 }
 
 /// Fills the disk of a server `rounds` times.
+/// All disks are filled together.
 ///
 /// # Errors
 /// A sentence that says which promise was broken in which round, or why the run could not go on.
-pub fn run(options: &Options) -> Result<Report, String> {
-    run_with(options, &Setup::default())
-}
-
-/// Like [`run`]. All disks are filled together.
-///
-/// # Errors
-/// Those of [`run`].
-pub fn run_with(options: &Options, setup: &Setup) -> Result<Report, String> {
+pub fn run(options: &Options, setup: &Setup) -> Result<Report, String> {
     let output = options
         .output
         .clone()

@@ -14,7 +14,6 @@ use crate::faults::reshape::request_any;
 
 /// The variations, as flags.
 #[derive(Clone, Debug, Args)]
-#[non_exhaustive]
 pub struct Setup {
     /// Number of disks. With more than one, the last holds the logs, and the others hold the tables
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..=16), help_heading = "Server and load")]

@@ -7,7 +7,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use pinion_io::disk::rehearsal::DryRun;
+use pinion_io::disk::dry_run::DryRun;
 use pinion_shard::directory::recovery;
 use pinion_tools::key::KeyFile;
 

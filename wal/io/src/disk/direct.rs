@@ -45,7 +45,6 @@ impl DirectDisk {
     }
 
     /// Creates and removes files on these volumes too. Any driver can use the files that are there already.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_volumes(self, volumes: Arc<Volumes>) -> Self {
         Self { volumes, ..self }

@@ -48,9 +48,7 @@ struct Shared {
 }
 
 /// Counts the operations that have failed because of the device or its file system.
-#[doc(hidden)]
 #[derive(Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Failures {
     pub no_space: u64,
     pub io_errors: u64,
@@ -207,7 +205,6 @@ impl Disk {
     }
 
     /// For drivers: the directory that the [`DiskOp::FreeSpace`] `id` is about, which is that of its [handle](Disk::within).
-    #[doc(hidden)]
     #[must_use]
     pub fn directory_of_query(&self, id: OpId) -> String {
         self.shared.borrow().space_queries.get(&id).map(ToString::to_string).unwrap_or_default()
@@ -225,7 +222,6 @@ impl Disk {
     }
 
     /// The oldest operation that has not completed.
-    #[doc(hidden)]
     #[must_use]
     pub fn oldest_operation(&self) -> Option<OpId> {
         let shared = self.shared.borrow();
@@ -238,7 +234,6 @@ impl Disk {
     }
 
     /// The failures of this handle and its clones so far.
-    #[doc(hidden)]
     #[must_use]
     pub fn failures(&self) -> Failures {
         self.shared.borrow().failures

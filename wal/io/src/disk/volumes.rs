@@ -30,7 +30,6 @@ const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A directory that holds files for a data directory.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Volume {
     /// The absolute path, with which its links begin.
     pub path: String,
@@ -51,7 +50,6 @@ impl Volume {
 
 /// A file on a volume.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Target {
     /// Where it is.
     pub volume: Arc<Volume>,
@@ -76,7 +74,6 @@ impl Target {
 
 /// A link that is about to be removed.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct HeldLink {
     link: OwnedFd,
     /// The directory that holds the link.

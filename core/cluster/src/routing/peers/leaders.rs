@@ -20,7 +20,6 @@ use crate::routing::maps::Hosts;
 use crate::routing::route::Routes;
 
 /// A [`Led`] in half its size. Every node keeps one for each group of the cluster.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct PackedLed {
     /// The leader, if one is known.
@@ -90,7 +89,6 @@ pub struct Leaders {
     /// The oracle's time according to the last ceiling that this node has applied.
     pub(crate) ceiling_time_ms: AtomicU64,
     /// Whether a Sentinel client has asked this node.
-    #[doc(hidden)]
     pub has_sentinel_clients: AtomicBool,
     /// Which hosts have read the slot map.
     pub(in crate::routing) client_hosts: Arc<Hosts>,
@@ -186,7 +184,6 @@ impl Leaders {
     }
 
     /// The endpoints of the members that were reached since the start, by id.
-    #[doc(hidden)]
     pub fn reached(&self) -> BTreeMap<u64, Endpoint> {
         self.reached.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -270,7 +270,6 @@ impl Links {
     }
 
     /// The members, as far as this node knows.
-    #[doc(hidden)]
     pub fn members(&self) -> &[u64] {
         &self.own.members
     }

@@ -77,7 +77,6 @@ impl Topology {
     }
 
     /// Writes the reply to CLUSTER REPLICAS for the known node `id`.
-    #[doc(hidden)]
     pub fn write_replicas(&self, id: &[u8], local: IpAddr, encoder: &mut Encoder<'_>) {
         let place = self.nodes.iter().position(|node| node.id.as_bytes() == id).expect("the node is known");
         if self.nodes[place].is_read_replica {

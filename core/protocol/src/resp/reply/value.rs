@@ -65,14 +65,12 @@ impl Value {
     }
 
     /// Converts a reply that a [`Framer`] has accepted. A null array becomes an empty one.
-    #[doc(hidden)]
     pub fn from_resp2(mut reply: &[u8]) -> Self {
         Self::take(&mut reply, &Self::Array(Vec::new()))
     }
 
     /// Removes the first value from a reply that a [`Framer`] has accepted, which bounds the
     /// recursion. RESP3 types get their RESP2 forms, and a null array becomes `null_array`.
-    #[doc(hidden)]
     pub fn take(reply: &mut &[u8], null_array: &Self) -> Self {
         match Token::take(reply).expect("the reply is complete") {
             Token::Simple(text) => Self::Simple(String::from_utf8_lossy(text).into_owned()),

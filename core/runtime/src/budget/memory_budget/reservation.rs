@@ -120,13 +120,11 @@ impl Reservation {
     }
 
     /// The bytes by which the budget may be exceeded.
-    #[doc(hidden)]
     pub const fn overdraft_bytes(&self) -> usize {
         if self.budget.overdraft.is_some() { OVERDRAFT_BYTES_MAX } else { 0 }
     }
 
     /// Takes the overdraft of the budget, if it has one and that is free.
-    #[doc(hidden)]
     pub fn take_overdraft(&self) -> Option<Loan> {
         self.budget.overdraft.as_ref()?.take()
     }

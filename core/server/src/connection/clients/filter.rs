@@ -24,28 +24,20 @@ const AGE: u8 = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// One of these numbers; none: any.
-    #[doc(hidden)]
     pub ids: BTreeSet<u64>,
     /// This address.
-    #[doc(hidden)]
     pub peer: Option<Vec<u8>>,
     /// Connected to this address.
-    #[doc(hidden)]
     pub local: Option<Vec<u8>>,
     /// Logged in as this user.
-    #[doc(hidden)]
     pub user: Option<Vec<u8>>,
     /// Any but this one.
-    #[doc(hidden)]
     pub spared: Option<u64>,
     /// Who asks. It may be meant, too.
-    #[doc(hidden)]
     pub asking: Option<u64>,
     /// A type that no client here has.
-    #[doc(hidden)]
     pub nobody: bool,
     /// Whether it has a subscription.
-    #[doc(hidden)]
     pub subscribes: Option<bool>,
     /// Connected for at least this many seconds.
     age_seconds: Option<u64>,

@@ -41,7 +41,6 @@ pub enum Piece<'a> {
 /// A value that can be an argument of an operation.
 pub trait Argument<'a>: Copy + Debug {
     /// 0 if a value has no key, 1 if it is a key, and otherwise more.
-    #[doc(hidden)]
     const KEYS_MAX: u8 = 2;
 
     /// Appends the encoded value.
@@ -51,7 +50,6 @@ pub trait Argument<'a>: Copy + Debug {
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed>;
 
     /// Like `take`. `known` is the only key of the operation, if the caller has hashed it already.
-    #[doc(hidden)]
     #[inline(always)]
     fn take_known(input: &mut &'a [u8], _known: Option<&Key<'a>>) -> Result<Self, Malformed> {
         Self::take(input)
@@ -63,7 +61,6 @@ pub trait Argument<'a>: Copy + Debug {
     }
 
     /// The first byte string in an encoded value. If there is none, it passes over the value. A wrong answer affects only speed.
-    #[doc(hidden)]
     #[inline(always)]
     fn first_bytes(input: &mut &'a [u8]) -> Option<&'a [u8]> {
         Self::skip(input).ok().and(None)

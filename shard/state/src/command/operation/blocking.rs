@@ -34,7 +34,6 @@ operations! {
     /// Replies like XREADGROUP of one entry, but delivers nothing.
     read 7 ProbeGroup { sources: Sources<'a>, group: &'a [u8] } => probe_group;
     /// The first attempt of XREAD with BLOCK and the id `+`.
-    #[doc(hidden)]
     read 8 BXReadLast { sources: SourcesOrLast<'a>, count: u64 } => bxread_last;
 }
 

@@ -39,7 +39,6 @@ macro_rules! operations {
         /// A decoded operation of this family.
         #[derive(Clone, Copy, Debug)]
         #[allow(clippy::enum_variant_names, reason = "operations are named after their commands")]
-        #[doc(hidden)]
         #[allow(dead_code, reason = "most operations are decoded whole only for display")]
         pub enum Decoded<'a> {
             $($name($name<'a>),)*

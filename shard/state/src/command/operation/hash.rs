@@ -5,7 +5,6 @@ mod expiry;
 mod sample;
 mod storage;
 
-#[doc(hidden)]
 pub use deadlines::Deadlines;
 pub use expiry::Condition;
 pub(crate) use storage::Hash;
@@ -63,16 +62,12 @@ operations! {
     /// Deletes a batch of expired fields. The garbage collector of a leader logs it.
     write 17 HReap { key: Key<'a> } => expiry::hreap;
     /// HGETDEL.
-    #[doc(hidden)]
     write 18 HGetDel { key: Key<'a>, fields: Fields<'a> } => hgetdel;
     /// HGETEX.
-    #[doc(hidden)]
     write 19 HGetEx { key: Key<'a>, expire: Expire, fields: Fields<'a> } => expiry::hgetex;
     /// HSETEX. `when` must hold for every field.
-    #[doc(hidden)]
     write 20 HSetEx { key: Key<'a>, when: SetWhen, expire: Expire, pairs: Pairs<'a> } => expiry::hsetex;
     /// HSCAN with NOVALUES.
-    #[doc(hidden)]
     read 21 HScanFields { key: Key<'a>, cursor: u64, count: u64, pattern: Option<&'a [u8]> } => hscan_fields;
 }
 

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-#[doc(hidden)]
 pub use super::conditional::Comparison;
 use pinion_io::planted;
 
@@ -42,20 +41,16 @@ operations! {
     /// SWAPDB.
     write 17 SwapDb { databases: Swapped<'a> } => swap_db;
     /// SET with IFEQ, IFNE, IFDEQ or IFDNE.
-    #[doc(hidden)]
     write 18 SetIf {
         key: Key<'a>, value: &'a [u8], expire: Expire, get: bool, comparison: Comparison, operand: &'a [u8],
     } => conditional::set_if;
     /// DELEX and DELIFEQ. `comparison` is `None` for an unknown condition. `wrong_type` replaces WRONGTYPE.
-    #[doc(hidden)]
     write 19 DelIf {
         key: Key<'a>, comparison: Option<Comparison>, operand: &'a [u8], wrong_type: Option<&'a [u8]>,
     } => conditional::del_if;
     /// DIGEST.
-    #[doc(hidden)]
     read 20 Digest { key: Key<'a> } => conditional::digest;
     /// MSETEX.
-    #[doc(hidden)]
     write 21 MSetEx {
         pairs: Sequence<'a, (Key<'a>, &'a [u8])>, when: SetWhen, expire: Expire,
     } => conditional::mset_ex;

@@ -26,7 +26,6 @@ operations! {
     read 3 Describe { key: Key<'a> } => describe;
     /// RESTORE of a JSON document, whose canonical text is `value`. With `pages`, of a Bloom filter, whose
     /// header is `value`.
-    #[doc(hidden)]
     write 4 RestoreModule {
         key: Key<'a>, replace: bool, ttl_ms: i64, is_absolute: bool, value: &'a [u8], pages: Option<&'a [u8]>,
     } => restore_module;

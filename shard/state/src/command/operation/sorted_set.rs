@@ -12,7 +12,6 @@ mod storage;
 pub use combine::{Aggregate, Combination};
 use range::Listing;
 pub use range::{Limit, Span};
-#[doc(hidden)]
 pub use score::ScoreText;
 pub(crate) use score::ordinal;
 pub use score::{parse_score, parse_score_bound};
@@ -93,7 +92,6 @@ operations! {
     /// A combination with an invalid option. It fails with `error` unless an input has the wrong type.
     read 18 ZRefuse { inputs: Inputs<'a>, error: &'a [u8] } => combine::zrefuse;
     /// ZRANK and ZREVRANK with WITHSCORE.
-    #[doc(hidden)]
     read 19 ZRankWithScore { key: Key<'a>, member: &'a [u8], is_reverse: bool } => zrank_with_score;
 }
 

@@ -20,7 +20,6 @@ mod tree;
 
 pub use arguments::{Claim, DeliveryTime, Id, Keep, NewId, Position, References, Trim};
 pub use block::BLOCK_ENTRIES;
-#[doc(hidden)]
 pub use rows::GARBAGE_ROW;
 
 use super::Sequence;
@@ -30,7 +29,6 @@ use crate::command::tx::{Done, Tx};
 /// The streams of XREAD or XREADGROUP, each with the position after which to read.
 pub type Sources<'a> = Sequence<'a, (Key<'a>, Position)>;
 /// The streams of an XREAD that has the id `+`, which is `None` here.
-#[doc(hidden)]
 pub type SourcesOrLast<'a> = Sequence<'a, (Key<'a>, Option<Position>)>;
 /// Entry ids.
 pub type Ids<'a> = Sequence<'a, Id>;
@@ -95,12 +93,10 @@ operations! {
     /// XINFO CONSUMERS.
     read 22 XInfoConsumers { key: Key<'a>, group: &'a [u8] } => boxed;
     /// XDELEX, or with a group XACKDEL. `count` is the number of id arguments, including invalid ones.
-    #[doc(hidden)]
     write 23 XDelEx {
         key: Key<'a>, group: Option<&'a [u8]>, references: References, ids: Ids<'a>, count: u64,
     } => boxed;
     /// XREAD with the id `+`, without waiting.
-    #[doc(hidden)]
     read 24 XReadLast { sources: SourcesOrLast<'a>, count: u64 } => boxed;
 }
 

@@ -61,7 +61,6 @@ operations! {
     /// Replies with a [page](crate::snapshot::Page) of a pinned snapshot.
     read 13 ReadPage { at: u64, since: Option<u64>, from: &'a [u8] } => unanswered;
     /// The `Prepare` of the primary in a parallel commit. This and the later messages need feature level 2.
-    #[doc(hidden)]
     write 14 Stage {
         id: &'a TransactionId,
         primary: u64,
@@ -73,10 +72,8 @@ operations! {
     } => stage;
     /// Commits a staged transaction if it names the secondaries, or else aborts it. Replies with that verdict,
     /// or with null if the transaction is not staged.
-    #[doc(hidden)]
     write 15 Decide { id: &'a TransactionId, secondaries: Option<Sequence<'a, u64>> } => decide;
     /// Reads the keys that have not changed `since`, without locks. The gate fills in the indexes of the `locked` ones.
-    #[doc(hidden)]
     read 16 Peek {
         since: u64,
         wants_values: bool,
@@ -84,23 +81,18 @@ operations! {
         locked: Sequence<'a, u64>,
     } => unanswered;
     /// A `Lock` that does not wait for old locks. It then replies with those of its positions that they hold.
-    #[doc(hidden)]
     read 17 YieldingLock {
         id: &'a TransactionId, positions: Option<Sequence<'a, u64>>,
         is_shared: bool, is_first: bool, waits: bool, wants_timestamp: bool, lease_ms: u64,
     } => unanswered;
     /// Returns all batches and reads of the sender that wait at the gate.
-    #[doc(hidden)]
     read 18 Recall { nothing: Nothing<'a> } => unanswered;
     /// Writes element rows of a generation that only the commit of the transaction makes visible.
-    #[doc(hidden)]
     write 19 Spill { id: &'a TransactionId, effects: Effects<'a> } => spill;
     /// Lets reads pass the locks of a transaction until it logs its commit, or until this time of the oracle.
-    #[doc(hidden)]
     read 20 AdmitReads { id: &'a TransactionId, until_ms: u64 } => unanswered;
     /// Replies with the chunk of a streamed reply at `offset`, and then a byte that is 1 after the last chunk. Replies null
     /// if the replica no longer has that reply. Without an offset, it ends the reply. It needs neither a leader nor locks.
-    #[doc(hidden)]
     read 21 NextChunk { group: u64, id: u64, offset: Option<u64>, nothing: Nothing<'a> } => unanswered;
     /// Replies when the claims have ended that a `Lock` with these arguments would wait for now. It holds back no
     /// other request. This and the next message need feature level 3.
@@ -131,7 +123,6 @@ impl<'a> Operation<'a> {
         [ListPins::OPCODE, ReadPage::OPCODE].iter().any(|opcode| self.0.starts_with(opcode))
     }
 
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn as_next_chunk(&self) -> Option<NextChunk<'a>> {
@@ -141,7 +132,6 @@ impl<'a> Operation<'a> {
         }
     }
 
-    #[doc(hidden)]
     pub fn transaction_message(&self) -> Option<Decoded<'a>> {
         let ([FAMILY, number], mut rest) = self.0.split_first_chunk()? else { return None };
         Decoded::take(*number, &mut rest).ok()
@@ -200,7 +190,6 @@ impl<'a> Argument<'a> for RowName<'a> {
 
 /// The reply to a `Lock`.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Grant {
     /// A timestamp that nobody else uses, if one was wanted.
     pub timestamp: Timestamp,
@@ -231,7 +220,6 @@ impl Grant {
 
 /// What the primary says about a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Verdict {
     Committed(Timestamp),
     /// It has not committed, and never will.

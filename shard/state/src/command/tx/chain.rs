@@ -19,7 +19,6 @@ use super::{Source, Tx};
 use crate::encoding::key::is_element;
 
 /// What an appended transaction writes to one group.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct AppendedRows(pub(super) PackedRows);
 

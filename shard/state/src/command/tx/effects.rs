@@ -55,7 +55,6 @@ pub struct Effects<'a> {
 
 impl<'a> Effects<'a> {
     /// The rows that it writes or deletes.
-    #[doc(hidden)]
     pub fn row_names(&self) -> impl Iterator<Item = RowName<'a>> {
         self.rows.iter().map(|(row, _)| row)
     }

@@ -132,7 +132,6 @@ impl Footprint {
     }
 
     /// Adds keys that will probably be read.
-    #[doc(hidden)]
     pub fn add_keys<'k>(
         &mut self,
         link: &Link,
@@ -204,7 +203,6 @@ impl Footprint {
 
     /// Makes its session fail with [`ReplyError::LOCKED`](crate::ReplyError::LOCKED) instead of waiting for an old lock.
     /// Add no key afterwards.
-    #[doc(hidden)]
     pub const fn let_yield(&mut self) {
         self.yields = true;
     }
@@ -223,7 +221,6 @@ impl Footprint {
     }
 
     /// Whether it has a key at one of these positions.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_any(&self, positions: &BTreeSet<u64>) -> bool {
         self.keys.iter().any(|key| positions.contains(&key.position))
@@ -235,14 +232,7 @@ impl Footprint {
         self.keys.is_empty() && self.whole_groups.is_empty()
     }
 
-    /// The number of keys that it names singly.
-    #[must_use]
-    pub fn named_keys(&self) -> usize {
-        self.distinct().0.len()
-    }
-
-    /// An upper bound on [`Footprint::named_keys`] that costs nothing.
-    #[doc(hidden)]
+    /// An upper bound on the number of keys that it names.
     #[must_use]
     pub const fn named_keys_max(&self) -> usize {
         self.keys.len()

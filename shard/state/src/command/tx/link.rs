@@ -115,8 +115,6 @@ struct State {
     level: Level,
     outgoing: Vec<Request>,
     errands: Vec<Errand>,
-    /// Whether the core calls [`Link::run_errands`].
-    has_local_groups: bool,
     has_small_steps: bool,
     awaited: FxHashMap<u32, Rc<Mailbox>>,
     last_ticket: u32,
@@ -214,13 +212,11 @@ impl Link {
     }
 
     /// Sets the feature level that is known to be in force. It applies to sessions that open later.
-    #[doc(hidden)]
     pub fn set_level(&self, level: Level) {
         self.0.state.borrow_mut().level = level;
     }
 
     /// Makes commands run in steps from a thousandth of the usual size on. Simulations use it.
-    #[doc(hidden)]
     pub fn use_small_steps(&self) {
         self.0.state.borrow_mut().has_small_steps = true;
     }
@@ -285,9 +281,6 @@ impl Link {
         &self,
         work: impl FnOnce(&Self, &mut dyn LocalGroups) -> R + 'static,
     ) -> R {
-        if !self.0.state.borrow().has_local_groups {
-            return work(self, &mut ());
-        }
         let (mailbox, result) = (Rc::<Mailbox>::default(), Rc::new(Cell::new(None)));
         let (done, slot) = (Answer(mailbox.clone()), result.clone());
         let errand = Box::new(move |link: &Self, local: &mut dyn LocalGroups| {
@@ -299,16 +292,7 @@ impl Link {
         result.take().expect("the errand has run")
     }
 
-    /// Promises that the core calls [`Link::run_errands`] whenever it takes requests.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_local_groups(self) -> Self {
-        self.0.state.borrow_mut().has_local_groups = true;
-        self
-    }
-
     /// Does what tasks have left for the groups of this core. Returns whether there was anything.
-    #[doc(hidden)]
     pub fn run_errands(&self, local: &mut dyn LocalGroups) -> bool {
         let errands = std::mem::take(&mut self.0.state.borrow_mut().errands);
         let has_some = !errands.is_empty();
@@ -352,7 +336,6 @@ impl Link {
     }
 
     /// Takes the positions of the old locks to which sessions have yielded.
-    #[doc(hidden)]
     #[must_use]
     pub fn take_contested(&self) -> BTreeSet<u64> {
         std::mem::take(&mut self.0.state.borrow_mut().contested)

@@ -19,49 +19,35 @@ use crate::replicated::{DatabaseMap, FlushMarks, State};
 /// A longer cell is fetched, so that the session caches it instead of copying it at every read.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
-/// The groups of the coordinator's core. The defaults describe a core without any.
-#[doc(hidden)]
+/// The groups of the coordinator's core.
 pub trait LocalGroups {
     /// Whether this core leads a group.
-    fn leads(&self, _: GroupId) -> bool {
-        false
-    }
+    fn leads(&self, group: GroupId) -> bool;
 
     /// Lends the rows of a group, if the session of a `Fetch` holds locks there. The rows that the `Fetch`
     /// names count as read.
-    fn lend_rows(&mut self, _: GroupId, _fetch: Operation<'_>) -> Weak<LentRows> {
-        Weak::new()
-    }
+    fn lend_rows(&mut self, group: GroupId, fetch: Operation<'_>) -> Weak<LentRows>;
 
     /// Adds a key to the locks of a running session, if nobody else claims it. Returns the time of that grant.
-    fn extend_lock(&mut self, _: GroupId, _: &TransactionId, _position: u64) -> Option<u64> {
-        None
-    }
+    fn extend_lock(&mut self, group: GroupId, id: &TransactionId, position: u64) -> Option<u64>;
 
     /// Whether the next entry of a group commits exactly when this core's log has it.
-    fn commits_alone(&self, _: GroupId) -> bool {
-        false
-    }
+    fn commits_alone(&self, group: GroupId) -> bool;
 
     /// Submits a record to such a group. Returns its timestamp if it is now in this core's log.
-    fn append(&mut self, _: &Request) -> Option<Timestamp> {
-        unreachable!("no group commits alone")
-    }
+    fn append(&mut self, request: &Request) -> Option<Timestamp>;
 
     /// Notes that all records of a transaction are in this core's log.
-    fn note_appended(&mut self, _: GroupId, _: &TransactionId, _: AppendedRows) {}
+    fn note_appended(&mut self, group: GroupId, id: &TransactionId, rows: AppendedRows);
 
     /// Lets the first lock request of a session pass the locks of such transactions.
-    fn let_pass(&mut self, _: GroupId, _: &TransactionId) {}
+    fn let_pass(&mut self, group: GroupId, id: &TransactionId);
 
     /// The rows of those that it has passed and that still hold their locks, oldest first.
-    fn passed_rows(&self, _: GroupId, _: &TransactionId) -> Vec<Rc<AppendedRows>> {
-        Vec::new()
-    }
+    fn passed_rows(&self, group: GroupId, id: &TransactionId) -> Vec<Rc<AppendedRows>>;
 }
 
 /// The rows of a group. No flush or swap applies while a key is locked, so its copies of that state stay current.
-#[doc(hidden)]
 pub struct LentRows {
     tree: Tree,
     marks: FlushMarks,

@@ -7,7 +7,6 @@ use super::Pool;
 
 /// What reads and transactions report about the keys that they looked up.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Lookups {
     hits: Cell<u64>,
     misses: Cell<u64>,

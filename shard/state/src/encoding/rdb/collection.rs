@@ -10,7 +10,7 @@ use super::stream::{self, StreamId};
 use super::{
     Error, Text, kind, lzf, require, take, take_length, take_signed, take_slice, take_string, take_time,
 };
-use crate::ValueType;
+use crate::KeyType;
 
 /// Valkey 9 began its own numbering of versions and types here.
 const VALKEY_VERSION_MIN: u16 = 80;
@@ -60,7 +60,7 @@ pub trait Sink {
 #[derive(Clone, Copy, Debug)]
 pub struct Format {
     /// The type of the collection.
-    pub value_type: ValueType,
+    pub value_type: KeyType,
     layout: Layout,
 }
 
@@ -96,7 +96,7 @@ impl Format {
     /// The format of the type with this number, in a payload or file of this version.
     #[must_use]
     pub const fn of(number: u8, version: u16) -> Option<Self> {
-        use ValueType::{Hash, List, Set, SortedSet, Stream};
+        use KeyType::{Hash, List, Set, SortedSet, Stream};
         let (value_type, layout) = match number {
             kind::LIST => (List, Layout::Counted(Record::Element)),
             kind::SET => (Set, Layout::Counted(Record::Element)),
@@ -233,7 +233,7 @@ async fn counted<S: Sink>(record: Record, input: &mut &[u8], sink: &mut S) -> Re
 
 /// Takes a string that holds a compact sequence. Returns the number of items.
 async fn packed<S: Sink>(
-    value_type: ValueType,
+    value_type: KeyType,
     packing: Packing,
     has_deadlines: bool,
     input: &mut &[u8],
@@ -245,10 +245,10 @@ async fn packed<S: Sink>(
         sink.work(STEP_BYTES).await?;
         let (first, value) = (entries.value()?.text(), &mut Cow::default());
         let item = match value_type {
-            ValueType::SortedSet => {
+            KeyType::SortedSet => {
                 Item::Scored { member: &first, score: text_score(&entries.value()?.text())? }
             }
-            ValueType::Hash => {
+            KeyType::Hash => {
                 *value = entries.value()?.text();
                 let deadline_ms = if has_deadlines { entries.count()? } else { 0 };
                 Item::Field { field: &first, value, deadline_ms: (deadline_ms > 0).then_some(deadline_ms) }

@@ -32,7 +32,6 @@ pub(super) enum BusUse {
 
 impl Links {
     /// The places of the links that can carry the bus, ascending.
-    #[doc(hidden)]
     pub fn bus_links(&self) -> impl Iterator<Item = usize> {
         let carries = |(_, peer): &(usize, &super::Peer)| {
             matches!(peer.state, State::Up(..))
@@ -45,19 +44,16 @@ impl Links {
     }
 
     /// Whether all nodes grant leases on their filters (M1).
-    #[doc(hidden)]
     pub const fn has_filters(&self) -> bool {
         self.own.level_in_force >= Level::FILTERS.0
     }
 
     /// The bytes that may wait on one link.
-    #[doc(hidden)]
     pub fn queue_bytes_max(&self) -> usize {
         self.unsent_by_one()
     }
 
     /// Sends a packet on one of the [`Links::bus_links`], unless more than `bytes_max` wait there.
-    #[doc(hidden)]
     pub fn send_bus(&mut self, place: usize, bytes_max: usize, packet: &[u8]) -> bool {
         let State::Up(stream, _) = &mut self.peers[place].state else { return false };
         let has_room = stream.has_room(bytes_max);
@@ -68,7 +64,6 @@ impl Links {
     }
 
     /// Sends a packet to a guest. A guest that does not read is disconnected, so it notices the loss.
-    #[doc(hidden)]
     pub fn reply_bus(&mut self, to: CoreId, packet: &[u8]) {
         let bytes_max = self.unsent_by_one() + OVERDRAFT_BYTES_MAX;
         let remote_requester = self
@@ -85,7 +80,6 @@ impl Links {
     }
 
     /// Sets whether a guest receives the changed keys of this node.
-    #[doc(hidden)]
     pub fn set_tracking(&mut self, name: CoreId, is_on: bool) {
         if let Some(remote_requester) =
             self.remote_requesters.iter_mut().find(|remote_requester| remote_requester.name == name)
@@ -95,7 +89,6 @@ impl Links {
     }
 
     /// The guests that receive the changed keys of this node.
-    #[doc(hidden)]
     pub fn tracking_remote_requesters(&self) -> impl Iterator<Item = CoreId> {
         self.remote_requesters
             .iter()

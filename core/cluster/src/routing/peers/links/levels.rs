@@ -37,7 +37,6 @@ impl Links {
     }
 
     /// Whether this node and those that it is connected to are a majority of the members that may vote.
-    #[doc(hidden)]
     pub fn reaches_majority(&self) -> bool {
         let is_reached = |node: &&u64| **node == self.own.node || self.place_of(NodeId(**node)).is_some();
         let voting = || self.own.members.iter().filter(|member| !self.readers().contains(member));
@@ -45,7 +44,6 @@ impl Links {
     }
 
     /// This node and those to which this core has a link, ascending.
-    #[doc(hidden)]
     pub fn linked_nodes(&self) -> Vec<u64> {
         let up = self.peers.iter().filter(|peer| matches!(peer.state, State::Up(..)));
         let mut reached =

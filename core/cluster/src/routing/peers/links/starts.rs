@@ -78,7 +78,7 @@ impl Starts {
 
 impl Links {
     /// Makes the handshakes check the starts that `cluster_view` knows.
-    #[doc(hidden)]
-    pub fn check_starts(&mut self, cluster_view: Arc<ClusterView>) { self.starts = Starts(Some(cluster_view));
+    pub fn check_starts(&mut self, cluster_view: Arc<ClusterView>) {
+        self.starts = Starts(Some(cluster_view));
     }
 }

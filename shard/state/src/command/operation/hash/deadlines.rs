@@ -20,7 +20,6 @@ type Mark = (u64, u64);
 
 /// A summary of the index. Its bounds keep scans away from the tombstones at both ends.
 #[derive(Clone, Copy, Default)]
-#[doc(hidden)]
 pub struct Deadlines {
     /// The number of index rows.
     pub count: u64,

@@ -17,7 +17,7 @@ use crate::encoding::part::Part;
 use crate::encoding::row::Row;
 use crate::limits::{FIELD_BYTES_MAX, FIELD_DEADLINE_MS_MAX, STREAM_ENTRY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::rdb::{self, Error, Format, Item, Sink, StreamId};
-use crate::{Key, ReplyError, ValueType};
+use crate::{Key, KeyType, ReplyError};
 
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
@@ -137,18 +137,20 @@ struct Builder<'t, 'k> {
 
 impl<'k> Collection<'k> {
     /// Begins a collection under a key that does not exist.
-    async fn new(tx: &mut Tx, key: Key<'k>, value_type: ValueType) -> Done<Self> {
+    async fn new(tx: &mut Tx, key: Key<'k>, value_type: KeyType) -> Done<Self> {
         Ok(match value_type {
-            ValueType::List => Self::List(List::new(key, None)),
-            ValueType::Set => Self::Set(Set::new(key, None)),
-            ValueType::SortedSet => Self::SortedSet(SortedSet::new(key)),
-            ValueType::Hash => Self::Hash(Hash::open(tx, key).await?),
-            ValueType::Stream => Self::Stream(Box::new(StreamBuilder {
+            KeyType::List => Self::List(List::new(key, None)),
+            KeyType::Set => Self::Set(Set::new(key, None)),
+            KeyType::SortedSet => Self::SortedSet(SortedSet::new(key)),
+            KeyType::Hash => Self::Hash(Hash::open(tx, key).await?),
+            KeyType::Stream => Self::Stream(Box::new(StreamBuilder {
                 stream: Stream::create(tx, key),
                 group: None,
                 consumer: 0,
             })),
-            ValueType::String => unreachable!("no format holds a string"),
+            KeyType::String | KeyType::Json | KeyType::Bloom => {
+                unreachable!("only collections have a format")
+            }
         })
     }
 

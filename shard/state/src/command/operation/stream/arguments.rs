@@ -87,7 +87,6 @@ pub enum Position {
 
 /// What XDELEX and XACKDEL do about the consumer groups that still refer to an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum References {
     /// KEEPREF: the entry stays in their pending lists.
     Keep,

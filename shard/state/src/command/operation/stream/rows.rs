@@ -26,7 +26,6 @@ pub(super) const GROUP_DIRECTORY: u64 = 1;
 pub(super) const FIRST_FREE_NUMBER: u64 = 2;
 
 /// The name of the row that exists while a stream has garbage. It sorts before all other names.
-#[doc(hidden)]
 pub const GARBAGE_ROW: &[u8] = &[0];
 
 /// The first byte of a numbered row. It tells the garbage collector which rows this one owns.
