@@ -581,10 +581,10 @@ impl Queued {
                 declared.add_flush(link.groups().iter().copied());
                 self.lane = Lane::Alone;
             }
-            Abort::Unavailable(_, ReplyError::LOCKED) if declared.waits_aside(link) => {
+            Abort::Unavailable(_, ReplyError::Locked) if declared.waits_aside(link) => {
                 self.waits_aside = true
             }
-            Abort::Unavailable(group, ReplyError::LOCKED) => {
+            Abort::Unavailable(group, ReplyError::Locked) => {
                 self.yields += 1;
                 if self.yields >= YIELDS_MAX || declared.has_any(contested) {
                     self.lane = self.lane.after_failure(group);

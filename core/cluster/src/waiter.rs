@@ -71,6 +71,11 @@ pub enum Waiter {
         /// Which of its groups is asked.
         leg: u16,
     },
+    /// A streamed reply that awaits its next chunk.
+    Chunk {
+        /// Tells the streamed replies of a core apart.
+        reply: u32,
+    },
     /// A task of the coordinator.
     Coordinator {
         /// The ticket of its request.

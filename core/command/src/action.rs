@@ -56,6 +56,14 @@ pub enum Action<'a> {
     FlushAll,
     /// DEBUG, if it is allowed: its arguments are looked at then.
     Debug,
+    /// SENTINEL. Its handler parses the arguments.
+    Sentinel,
+    /// MODULE LIST and MODULE HELP.
+    Module,
+    /// PINION USERS.
+    SharedUsers,
+    /// PINION ORDER.
+    Order,
     /// CLUSTER and its kin: from what cluster clients are told.
     Cluster(ClusterAsk),
     /// ACL: from the users, or what was refused them.

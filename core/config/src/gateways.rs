@@ -77,15 +77,6 @@ impl Given {
     }
 }
 
-impl super::Config {
-    /// The setting `gateway-threads`. It is stored only as text.
-    #[must_use]
-    pub fn gateway_threads(&self) -> usize {
-        let shown = self.shown.iter().find(|(name, _)| *name == "gateway-threads");
-        shown.and_then(|(_, text)| text.parse().ok()).unwrap_or(1)
-    }
-}
-
 impl Gateways {
     pub(super) fn show(&self) -> impl Iterator<Item = (&'static str, String)> {
         let port =

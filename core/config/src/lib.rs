@@ -169,6 +169,18 @@ pub struct Config {
     pub admin: Option<SocketAddr>,
     /// The hosts under which the web console is served to any peer.
     pub console_hosts: Vec<String>,
+    /// Whether the admin port uses TLS, if there is one.
+    pub admin_tls: bool,
+    /// The free disk space below which writes are refused.
+    pub disk_reserve_bytes: u64,
+    /// Further directories for tables.
+    pub table_dirs: Vec<PathBuf>,
+    /// Further directories for logs.
+    pub wal_dirs: Vec<PathBuf>,
+    /// The threads of each gateway but S3.
+    pub gateway_threads: usize,
+    /// The name that Sentinel clients ask for.
+    pub sentinel_name: String,
     /// The other protocols that are served.
     pub gateways: Gateways,
     /// Where logs go, how they look, and what they hold at first.
@@ -434,6 +446,12 @@ impl Given {
             blob_bytes_min: self.value("blob-bytes-min", parse_memory)?.unwrap_or(BLOB_BYTES_MIN),
             debug: self.value("enable-debug-command", DebugAccess::parse)?.unwrap_or_default(),
             accept_losses: self.value("accept-loss", parse_groups)?.unwrap_or_default(),
+admin_tls: self.value("admin-tls", parse_bool)?.unwrap_or(false),
+disk_reserve_bytes: self.value("disk-reserve", parse_memory)?.unwrap_or(1 << 30),
+table_dirs: self.value("table-dirs", parse_directories)?.unwrap_or_default(),
+wal_dirs: self.value("wal-dirs", parse_directories)?.unwrap_or_default(),
+gateway_threads: self.gateway_threads(cpus.len())? as usize,
+sentinel_name: self.value("sentinel-name", parse_name)?.filter(|name| !name.is_empty()).unwrap_or_else(|| SENTINEL_NAME.to_owned()),
             cpus,
             file: self.values.get("config").map(|(_, path)| PathBuf::from(path)),
             shown: Vec::new(),
@@ -444,19 +462,7 @@ impl Given {
         if let Some(bind) = config.beyond_loopback().filter(|_| open) {
             return Err(ConfigError::Exposed { bind });
         }
-        let mut shown = config.show();
-        // `Config` cannot gain a field, so newer settings are stored only as text.
-        let has_admin_tls = self.value("admin-tls", parse_bool)? == Some(true);
-        shown.push(("admin-tls", if has_admin_tls { "yes" } else { "no" }.to_owned()));
-        shown
-            .push(("disk-reserve", self.value("disk-reserve", parse_memory)?.unwrap_or(1 << 30).to_string()));
-        for name in ["table-dirs", "wal-dirs"] {
-            shown.push((name, self.value(name, parse_directories)?.unwrap_or_default()));
-        }
-        shown.push(("gateway-threads", self.gateway_threads(config.cpus.len())?.to_string()));
-        let service = self.value("sentinel-name", parse_name)?.filter(|name| !name.is_empty());
-        shown.push(("sentinel-name", service.unwrap_or_else(|| SENTINEL_NAME.to_owned())));
-        Ok(Config { shown, ..config })
+        Ok(Config { shown: config.show(), ..config })
     }
 }
 
@@ -544,11 +550,11 @@ impl Given {
 }
 
 /// Drops the spaces around each path, and empty entries.
-fn parse_directories(text: &str) -> Result<String, String> {
+fn parse_directories(text: &str) -> Result<Vec<PathBuf>, String> {
     let paths = Vec::from_iter(text.split(',').map(str::trim).filter(|path| !path.is_empty()));
     let are_possible = paths.iter().all(|path| path.len() < libc::PATH_MAX as usize && !path.contains('\0'));
     are_possible
-        .then(|| paths.join(","))
+        .then(|| paths.into_iter().map(PathBuf::from).collect())
         .ok_or_else(|| "paths of up to 4095 bytes, separated by commas".to_owned())
 }
 
@@ -568,22 +574,8 @@ impl Config {
 
     /// Whether there is an admin port that uses TLS.
     #[must_use]
-    pub fn has_admin_tls(&self) -> bool {
-        self.admin.is_some() && self.shown.iter().any(|(name, value)| *name == "admin-tls" && value == "yes")
-    }
-
-    /// The setting `disk-reserve`.
-    #[must_use]
-    pub fn disk_reserve_bytes(&self) -> u64 {
-        let shown = self.shown.iter().find(|(name, _)| *name == "disk-reserve");
-        shown.and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
-    }
-
-    /// The setting `table-dirs` or `wal-dirs`.
-    #[must_use]
-    pub fn directories(&self, setting: &str) -> Vec<PathBuf> {
-        let lists = self.shown.iter().filter(|(name, _)| *name == setting);
-        lists.flat_map(|(_, list)| list.split_terminator(',')).map(PathBuf::from).collect()
+    pub const fn has_admin_tls(&self) -> bool {
+        self.admin.is_some() && self.admin_tls
     }
 
     fn show(&self) -> Vec<(&'static str, String)> {
@@ -678,6 +670,15 @@ impl Config {
         ];
         shown.extend(self.gateways.show());
         shown.extend(self.announce.show());
+let list = |dirs: &[PathBuf]| Vec::from_iter(dirs.iter().map(|dir| dir.to_string_lossy())).join(",");
+shown.extend([
+("admin-tls", if self.admin_tls { "yes" } else { "no" }.to_owned()),
+("disk-reserve", self.disk_reserve_bytes.to_string()),
+("table-dirs", list(&self.table_dirs)),
+("wal-dirs", list(&self.wal_dirs)),
+("gateway-threads", self.gateway_threads.to_string()),
+("sentinel-name", self.sentinel_name.clone()),
+]);
         shown
     }
 }

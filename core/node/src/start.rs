@@ -216,7 +216,7 @@ fn serve(
     let users = node.settings.users.clone();
     let (memory, healthy_cores) = (node.settings.usage.share(), node.healthy_cores.clone());
     let reserve =
-        DiskReserve { bytes: config.disk_reserve_bytes(), memory, cluster_view: cluster_view.clone() };
+        DiskReserve { bytes: config.disk_reserve_bytes, memory, cluster_view: cluster_view.clone() };
     let plan = Plan {
         cpus: config.cpus.clone(),
         listen_sockets,
@@ -297,7 +297,7 @@ fn open_volumes(
     directory: &Directory,
     say: &mut dyn FnMut(&str),
 ) -> Result<volumes::Opened, NodeError> {
-    let [tables, logs] = ["table-dirs", "wal-dirs"].map(|setting| config.directories(setting));
+    let (tables, logs) = (config.table_dirs.clone(), config.wal_dirs.clone());
     let opened = volumes::open(directory.path(), &tables, &logs).map_err(NodeError::Start)?;
     if opened.moved_segments > 0 {
         say(&format!("moved {} log segments to their disks", opened.moved_segments));
@@ -524,7 +524,8 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
         reads: config.reads,
         notifications: Notifications { classes: config.event_classes, ..Notifications::default() },
         tls,
-        shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree(),
+        sentinel_name: config.sentinel_name.clone(),
+shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree(),
     }
 }
 

@@ -136,6 +136,9 @@ pub enum ReplyError {
     /// A retry found that the command may have been executed, and no reply to it.
     #[error("the reply was lost in a failover, so the outcome is not known")]
     ReplyLost,
+    /// The request has met an old lock, and its sender has kept it. The sender tries again.
+    #[error("a transaction holds a lock on the key")]
+    Locked,
 }
 
 /// The errors without a field, in the order of their codes. Codes travel between nodes, so new
@@ -172,17 +175,17 @@ const BY_CODE: [ReplyError; 28] = [
 ];
 /// The code of `Moved` is this plus the slot.
 const MOVED_CODE: u32 = 1 << 16;
+const LOCKED_CODE: u32 = MOVED_CODE + u16::MAX as u32;
 
 impl ReplyError {
-    /// The reply to a request that has met an old lock, if its sender has kept it. It needs feature level 2.
-    pub const LOCKED: Self = Self::Moved { slot: u16::MAX };
-
     /// The number that represents the error between cores and nodes.
     #[must_use]
     pub fn code(self) -> u32 {
-        if let Self::Moved { slot } = self {
-            return MOVED_CODE + u32::from(slot);
-        }
+        match self {
+Self::Moved { slot } => return MOVED_CODE + u32::from(slot),
+Self::Locked => return LOCKED_CODE,
+_ => {}
+}
         BY_CODE.iter().position(|&known| known == self).expect("every error without a field is listed") as u32
     }
 
@@ -190,7 +193,8 @@ impl ReplyError {
     #[must_use]
     pub fn from_code(code: u32) -> Option<Self> {
         match code.checked_sub(MOVED_CODE) {
-            Some(slot) => Some(Self::Moved { slot: u16::try_from(slot).ok()? }),
+            Some(_) if code == LOCKED_CODE => Some(Self::Locked),
+Some(slot) => Some(Self::Moved { slot: u16::try_from(slot).ok()? }),
             None => BY_CODE.get(code as usize).copied(),
         }
     }
@@ -211,7 +215,7 @@ impl ReplyError {
     /// Whether the same request may succeed later, unchanged.
     #[must_use]
     pub const fn retryable(self) -> bool {
-        matches!(self, Self::TryAgain | Self::Overloaded | Self::NoSpace | Self::Moved { .. })
+        matches!(self, Self::TryAgain | Self::Overloaded | Self::NoSpace | Self::Moved { .. } | Self::Locked)
     }
 }
 

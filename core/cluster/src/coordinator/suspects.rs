@@ -41,7 +41,7 @@ impl Suspects {
             let question = ListPins { nothing: Default::default() }.encode();
             let answer = link.read(group, 0, question).await;
             // A fenced replica answers `Moved` even if its group has no leader.
-            if let Err(error @ (ReplyError::TryAgain | ReplyError::Moved { .. })) = answer {
+            if let Err(error @ (ReplyError::TryAgain | ReplyError::Moved { .. } | ReplyError::Locked)) = answer {
                 return Err(Abort::Unavailable(group, error));
             }
             self.0.borrow_mut().retain(|other| *other != group);

@@ -620,6 +620,7 @@ mod tests {
             Reply::Nested(b"parts"),
             Reply::Error(ReplyError::Moved { slot: 16383 }),
             Reply::Error(ReplyError::Moved { slot: 0 }),
+            Reply::Error(ReplyError::Locked),
         ];
         replies.extend((0..).map_while(ReplyError::from_code).map(Reply::Error));
         let mut bytes = Vec::new();

@@ -43,7 +43,7 @@ pub(super) const ROWS: &[Spec] = &[Spec {
             flags: "admin noscript",
             tips: "nondeterministic_output_order",
             summary: "Names the Redis modules whose commands are built in",
-            parse: |_| Ok(Action::Debug),
+            parse: |_| Ok(Action::Module),
             ..SUBCOMMAND
         },
         Spec { name: "module|load", arity: -3, ..SUBCOMMAND },
@@ -56,7 +56,7 @@ pub(super) const ROWS: &[Spec] = &[Spec {
             categories: "@slow",
             since: "5.0.0",
             summary: "Lists the subcommands",
-            parse: |_| Ok(Action::Debug),
+            parse: |_| Ok(Action::Module),
             ..SUBCOMMAND
         },
     ],

@@ -12,6 +12,6 @@ pub(super) const ROWS: &[Spec] = &[Spec {
     since: "2.8.4",
     summary: "Directs Sentinel clients to a node that can serve them",
     complexity: "O(N) for N nodes",
-    parse: |_| Ok(Action::Debug),
+    parse: |_| Ok(Action::Sentinel),
     ..EMPTY
 }];

@@ -28,13 +28,13 @@ fn ports(config: &Config) -> (usize, usize) {
 
 /// The threads that a gateway has if the limits allow it. The object files of a node have one owner, so S3 has one.
 pub(super) fn threads_wanted(config: &Config, gateway: &str) -> usize {
-    if gateway == "s3" { 1 } else { config.gateway_threads() }
+    if gateway == "s3" { 1 } else { config.gateway_threads }
 }
 
 /// The descriptors that the gateways take if the limit allows it.
 pub(crate) fn descriptors_wanted(config: &Config) -> usize {
     let (s3, others) = ports(config);
-    (s3 + others * config.gateway_threads()) * CONNECTIONS_MAX
+    (s3 + others * config.gateway_threads) * CONNECTIONS_MAX
 }
 
 impl Quota {

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering::Relaxed;
 
 use pinion_command::CommandError;
-use pinion_config::{Live, SENTINEL_NAME};
+use pinion_config::Live;
 use pinion_io::Mono;
 use pinion_protocol::handshake::Handshake;
 use pinion_protocol::resp::{Encoder, Request};
@@ -61,7 +61,7 @@ impl Contacts<'_> {
     }
 
     fn service(&self) -> &str {
-        self.setting("sentinel-name").unwrap_or(SENTINEL_NAME)
+        &self.live.sentinel_name
     }
 
     fn is_tls(&self) -> bool {

@@ -288,7 +288,7 @@ impl Gathering {
 
     /// Whether a group has refused one of its pages for their epoch.
     pub(crate) const fn is_displaced(&self) -> bool {
-        self.paging.is_some() && matches!(self.error, Some(ReplyError::Moved { .. }))
+        self.paging.is_some() && matches!(self.error, Some(ReplyError::Moved { .. } | ReplyError::Locked))
     }
 
     /// Forgets all pages, and waits for so many parts anew.

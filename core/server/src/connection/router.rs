@@ -395,7 +395,7 @@ impl ReplyRouter {
             }
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. }
+            | Waiter::Probe { .. } | Waiter::Chunk { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded
@@ -436,7 +436,7 @@ impl ReplyRouter {
             }
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. }
+            | Waiter::Probe { .. } | Waiter::Chunk { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded
@@ -499,7 +499,7 @@ impl ReplyRouter {
                 self.counted.push((place, copies));
                 self.flights.release(flight);
             }
-            Waiter::Probe { leg: streamed::CHUNK_LEG, .. } => {
+            Waiter::Chunk { .. } => {
                 self.take_chunk(waiter, reply);
                 self.flights.release(flight);
             }

@@ -43,9 +43,6 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
     }
 }
 
-const PINION: CommandId = CommandId::named("pinion").expect("it is in the table");
-const SENTINEL: CommandId = CommandId::named("sentinel").expect("it is in the table");
-const MODULE: CommandId = CommandId::named("module").expect("it is in the table");
 const DUMP: CommandId = CommandId::named("dump").expect("it is in the table");
 
 const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
@@ -450,15 +447,10 @@ impl Core {
             Action::BetweenDatabases(between) => {
                 return self.between_databases(conn, command, &between, request);
             }
-            // `Action` cannot gain a variant, so these commands share the one that leaves parsing to its handler.
-            Action::Debug if command == SENTINEL => self.admin().sentinel(conn, &request),
-            Action::Debug if command == MODULE => {
-                self.connections.answer(conn, |encoder| answer_module(&request, encoder))
-            }
-            Action::Debug if command == PINION && request.arg(1).eq_ignore_ascii_case(b"users") => {
-                self.admin().users_command(conn, command, &request);
-            }
-            Action::Debug if command == PINION => self.choose_order(conn, &request),
+Action::Sentinel => self.admin().sentinel(conn, &request),
+Action::Module => self.connections.answer(conn, |encoder| answer_module(&request, encoder)),
+Action::SharedUsers => self.admin().users_command(conn, command, &request),
+Action::Order => self.choose_order(conn, &request),
             Action::Debug => self.admin().debug(conn, command, request),
             Action::Cluster(ask) => self.admin().cluster(conn, command, ask, request),
             Action::Acl(ask) => self.admin().acl(conn, command, ask, request),

@@ -49,7 +49,7 @@ pub(super) fn access_of(action: &Action<'_>) -> Access {
         Action::Transaction(TransactionAsk::Multi | TransactionAsk::Discard | TransactionAsk::Unwatch)
         | Action::Local(_)
         | Action::PubSub(_)
-        | Action::Debug
+        | Action::Debug | Action::Sentinel | Action::Module | Action::SharedUsers | Action::Order
         | Action::Cluster(_)
         | Action::Acl(_)
         | Action::Clients(_)

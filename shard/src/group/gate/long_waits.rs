@@ -30,7 +30,7 @@ impl Claim {
         let mut reply = Vec::new();
         Part::Bulk(&Vec::from_iter(positions.into_iter().flat_map(u64::to_le_bytes))).put(&mut reply);
         out.reply(to, Reply::Nested(&reply));
-        self.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(ReplyError::LOCKED)));
+        self.reads.drain(..).for_each(|read| out.reply(read.to, Reply::Error(ReplyError::Locked)));
     }
 }
 
@@ -81,7 +81,7 @@ impl Group {
         };
         claim.is_patient = true;
         if is_refused {
-            claim.refuse(ReplyError::LOCKED, out);
+            claim.refuse(ReplyError::Locked, out);
         }
         is_refused
     }

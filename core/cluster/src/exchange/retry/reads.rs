@@ -140,7 +140,7 @@ impl<W: Recipient> Retries<W> {
                 && !planted::is("read-misses-retried-write")
         });
         let is_outdated = std::mem::replace(&mut read.state, State::Answered) == State::Outdated;
-        let (group, is_locked_out) = (read.group, reply == Reply::Error(ReplyError::LOCKED));
+        let (group, is_locked_out) = (read.group, reply == Reply::Error(ReplyError::Locked));
         if is_locked_out {
             self.return_reads(group);
         }

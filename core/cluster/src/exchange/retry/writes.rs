@@ -249,7 +249,7 @@ impl<W: Recipient> Retries<W> {
         let batch = &stream.batches[at];
         let is_identified = batch.deadline_ms.is_some();
         let failure = match reply {
-            Reply::Error(ReplyError::LOCKED) => {
+            Reply::Error(ReplyError::Locked) => {
                 stream.is_locked_out = true;
                 Some(ReplyError::TryAgain)
             }

@@ -156,7 +156,7 @@ pub(in crate::family) const PINION: &[Spec] = &[
         since: "0.3.0",
         summary: "Show or choose whether all pipelined commands of this connection take effect in the order sent",
         complexity: "O(1)",
-        parse: |_| Ok(Action::Debug),
+        parse: |_| Ok(Action::Order),
         ..EMPTY
     },
     Spec {
@@ -294,7 +294,7 @@ pub(in crate::family) const PINION: &[Spec] = &[
         since: "0.3.0",
         summary: "Show whether the cluster shares its users, or make it share those of this node",
         complexity: "Grows with the number of users",
-        parse: |_| Ok(Action::Debug),
+        parse: |_| Ok(Action::SharedUsers),
         ..EMPTY
     },
 ];

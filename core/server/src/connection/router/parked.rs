@@ -50,7 +50,7 @@ impl ReplyRouter {
             Reply::Error(ReplyError::Overloaded) if role == Some(Role::Inquiry) => Outcome::InDoubt,
             // The reply of a successful attempt is no error, so this is a failure of the inquiry.
             Reply::Error(_) if role == Some(Role::Inquiry) => Outcome::Refused,
-            Reply::Error(ReplyError::Moved { .. }) => Outcome::Displaced,
+            Reply::Error(ReplyError::Moved { .. } | ReplyError::Locked) => Outcome::Displaced,
             Reply::Error(ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::DeadlinePassed) => {
                 Outcome::Refused
             }

@@ -39,7 +39,7 @@ impl ReplyRouter {
             }
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. }
+            | Waiter::Probe { .. } | Waiter::Chunk { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded => {

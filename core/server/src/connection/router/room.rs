@@ -164,7 +164,7 @@ impl ReplyRouter {
             Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. }
+            | Waiter::Probe { .. } | Waiter::Chunk { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded

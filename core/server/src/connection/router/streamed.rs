@@ -25,8 +25,6 @@ use super::overflow::SLOW_READER_BYTES_PER_MS;
 use super::{ReplyRouter, SequenceNumber, Waiter};
 use crate::connection::conn::UNSENT_BYTES_MAX;
 
-/// `Waiter` cannot gain a variant. A probe with this leg awaits a chunk, and its `wait` is the number of the reply.
-pub(super) const CHUNK_LEG: u16 = u16::MAX;
 /// A core awaits at most this many chunks of one group.
 const AWAITED_CHUNKS_MAX: usize = 2;
 /// A request that has failed is sent again after this pause, until it has failed this often in a row.
@@ -162,7 +160,7 @@ impl ReplyRouter {
         let next = ChunkRequest {
             link: self.flights.link_of(read.0),
             message: NextChunk { group, id, offset: Some(0), nothing: Nothing::default() },
-            waiter: Waiter::Probe { conn, wait: streamed.opened, leg: CHUNK_LEG },
+            waiter: Waiter::Chunk { reply: streamed.opened },
         };
         let (missing, not_before) = (Missing::Values(1), Mono(0));
         streamed.queue.push_back(Streamed {

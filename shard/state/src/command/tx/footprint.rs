@@ -201,7 +201,7 @@ impl Footprint {
         self.whole_groups.contains(&group) || self.keys.iter().any(|key| key.group == group)
     }
 
-    /// Makes its session fail with [`ReplyError::LOCKED`](crate::ReplyError::LOCKED) instead of waiting for an old lock.
+    /// Makes its session fail with [`ReplyError::Locked`](crate::ReplyError::Locked) instead of waiting for an old lock.
     /// Add no key afterwards.
     pub const fn let_yield(&mut self) {
         self.yields = true;

@@ -96,7 +96,7 @@ impl Remote {
                     if let Some(Part::Bulk(positions)) = parts(&value).next() {
                         contested.extend(positions.as_chunks().0.iter().copied().map(u64::from_le_bytes));
                     }
-                    Err(ReplyError::LOCKED)
+                    Err(ReplyError::Locked)
                 }
                 reply => reply,
             };
