@@ -77,7 +77,7 @@ impl CompactionPool {
 
 impl fmt::Debug for CompactionPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a crew of {}", self.0.seats.len())
+        write!(f, "a compaction pool of {}", self.0.seats.len())
     }
 }
 

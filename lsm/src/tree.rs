@@ -286,7 +286,7 @@ impl Tree {
     pub fn overwrite(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
         debug_assert_eq!(hash, hash_of(key));
         let active = &self.shared.memtables.borrow().active;
-        let has_no_reader = Rc::strong_count(active) == 1 || pinion_io::planted::is("overwritten-under-view");
+        let has_no_reader = Rc::strong_count(active) == 1;
         active.write(key, hash, at, cell, has_no_reader);
     }
 

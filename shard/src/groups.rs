@@ -172,7 +172,7 @@ impl Groups {
         let held =
             self.env.active_groups.held_bytes_max.filter(has_room).unwrap_or_else(|| self.proposal_bytes());
         // The batches that fill the budget may be waiting for a record.
-        let full = !self.admits(held, bytes) && !batch.is_record() && !planted::is("admission-without-bound");
+        let full = !self.admits(held, bytes) && !batch.is_record();
         if !full {
             self.sample_batch(at, &batch);
         }

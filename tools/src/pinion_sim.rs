@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use clap::Parser as _;
 use pinion_shard_testkit::cluster::Plan;
-use pinion_simulator::arguments::{Command, CommandLine, Seeds};
+use pinion_simulator::arguments::{Arguments, Command, Seeds};
 use pinion_simulator::campaign::{self, Clusters};
 use pinion_simulator::{Report, broken, crash_points};
 
@@ -19,12 +19,12 @@ const SEEDS_OF_EVERY_PAIR: u64 = 150;
 static ALLOCATOR: pinion_runtime::allocator::Allocator = pinion_runtime::allocator::Allocator;
 
 fn main() -> ExitCode {
-    let CommandLine { arguments, mixed } = CommandLine::parse();
+    let arguments = Arguments::parse();
     // Simulated nodes live for milliseconds and use a few pages of each huge one that the kernel would zero for them. If it refuses, that takes longer.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let outcome = match &arguments.command {
         Some(Command::CrashPoints(options)) => crash_points::run(options),
-        None if mixed => run_mixed(&arguments.seeds),
+        None if arguments.mixed => run_mixed(&arguments.seeds),
         None if arguments.seeds.groups => run_clusters(&arguments.seeds, Clusters::Groups),
         None if arguments.seeds.cluster => {
             run_clusters(&arguments.seeds, arguments.seeds.nodes.map_or(Clusters::Nodes, Clusters::Sized))

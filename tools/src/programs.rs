@@ -28,7 +28,7 @@ pub fn definitions(pinionctl: Command) -> [Command; 4] {
     [
         pinion_config::command(),
         pinionctl,
-        pinion_simulator::arguments::CommandLine::command(),
+        pinion_simulator::arguments::Arguments::command(),
         pinion_bench::arguments::Arguments::command(),
     ]
 }

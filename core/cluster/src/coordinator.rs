@@ -307,7 +307,6 @@ impl Coordinator {
         }
         let is_alone = job.declared.flushes() || job.program.run_without_locks(&self.link).is_some();
         let lane = match (is_alone, job.is_shared) {
-            (true, _) if planted::is("steps-share-a-lane") => Lane::Large,
             (true, _) => Lane::Alone,
             (false, true) if job.program.peekable().is_some() => Lane::Peeks,
             (false, true) => Lane::Reads,
@@ -393,7 +392,7 @@ impl Coordinator {
             if last.take() != Some(lane) || queued.is_running {
                 continue;
             }
-            if is_short_of_memory && (queued.has_long_reply || planted::is("short-reads-wait-for-room")) {
+            if is_short_of_memory && queued.has_long_reply {
                 queued.not_before = queued.not_before.max(now.plus_millis(MEMORY_PAUSE_MILLIS));
             }
             let Some(at) = opens_at(&self.running, lane).map(|at| at.max(queued.not_before)) else {

@@ -157,8 +157,9 @@ fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>
         }
         ReplyError::ReadOnly => "READONLY",
         // Clients of Redis Cluster try again at this code; the request may succeed unchanged.
-        ReplyError::Overloaded if planted::is("overload-is-final") => "ERR",
-        ReplyError::Moved { .. } | ReplyError::Locked | ReplyError::TryAgain | ReplyError::Overloaded => "TRYAGAIN",
+        ReplyError::Moved { .. } | ReplyError::Locked | ReplyError::TryAgain | ReplyError::Overloaded => {
+            "TRYAGAIN"
+        }
         ReplyError::NoSpace => "NOSPACE",
         ReplyError::Poisoned
         | ReplyError::Damaged

@@ -77,9 +77,7 @@ impl Secret {
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown =
-            if planted::is("password-shown") { String::from_utf8_lossy(&self.0) } else { "(set)".into() };
-        f.write_str(&shown)
+        f.write_str("(set)")
     }
 }
 
@@ -318,7 +316,7 @@ impl Given {
         parse(value).map(Some).map_err(|expected| ConfigError::Value {
             given: source.clone(),
             value: if setting.kind == Kind::Secret { "(not shown)".to_owned() } else { excerpt(value) },
-            expected: if planted::is("error-without-remedy") { String::new() } else { expected },
+            expected,
         })
     }
 
@@ -446,19 +444,21 @@ impl Given {
             blob_bytes_min: self.value("blob-bytes-min", parse_memory)?.unwrap_or(BLOB_BYTES_MIN),
             debug: self.value("enable-debug-command", DebugAccess::parse)?.unwrap_or_default(),
             accept_losses: self.value("accept-loss", parse_groups)?.unwrap_or_default(),
-admin_tls: self.value("admin-tls", parse_bool)?.unwrap_or(false),
-disk_reserve_bytes: self.value("disk-reserve", parse_memory)?.unwrap_or(1 << 30),
-table_dirs: self.value("table-dirs", parse_directories)?.unwrap_or_default(),
-wal_dirs: self.value("wal-dirs", parse_directories)?.unwrap_or_default(),
-gateway_threads: self.gateway_threads(cpus.len())? as usize,
-sentinel_name: self.value("sentinel-name", parse_name)?.filter(|name| !name.is_empty()).unwrap_or_else(|| SENTINEL_NAME.to_owned()),
+            admin_tls: self.value("admin-tls", parse_bool)?.unwrap_or(false),
+            disk_reserve_bytes: self.value("disk-reserve", parse_memory)?.unwrap_or(1 << 30),
+            table_dirs: self.value("table-dirs", parse_directories)?.unwrap_or_default(),
+            wal_dirs: self.value("wal-dirs", parse_directories)?.unwrap_or_default(),
+            gateway_threads: self.gateway_threads(cpus.len())? as usize,
+            sentinel_name: self
+                .value("sentinel-name", parse_name)?
+                .filter(|name| !name.is_empty())
+                .unwrap_or_else(|| SENTINEL_NAME.to_owned()),
             cpus,
             file: self.values.get("config").map(|(_, path)| PathBuf::from(path)),
             shown: Vec::new(),
         };
         // Whether an ACL file lets anybody in is seen when it is read.
-        let open = config.password.is_none() && config.acl_file.is_none();
-        let open = config.protected && open && !planted::is("open-without-password");
+        let open = config.protected && config.password.is_none() && config.acl_file.is_none();
         if let Some(bind) = config.beyond_loopback().filter(|_| open) {
             return Err(ConfigError::Exposed { bind });
         }
@@ -542,7 +542,7 @@ impl Given {
         let bind = self.value("admin-bind", values::parse_ip)?.unwrap_or(LOOPBACK.address);
         let exposed = self.value("admin-exposed", parse_bool)?.unwrap_or(false);
         let Some(port) = self.count("admin-port")? else { return Ok(None) };
-        if !bind.is_loopback() && !exposed && !planted::is("open-without-password") {
+        if !bind.is_loopback() && !exposed {
             return Err(ConfigError::AdminExposed { bind });
         }
         Ok(Some(SocketAddr::new(bind, port)))
@@ -670,15 +670,15 @@ impl Config {
         ];
         shown.extend(self.gateways.show());
         shown.extend(self.announce.show());
-let list = |dirs: &[PathBuf]| Vec::from_iter(dirs.iter().map(|dir| dir.to_string_lossy())).join(",");
-shown.extend([
-("admin-tls", if self.admin_tls { "yes" } else { "no" }.to_owned()),
-("disk-reserve", self.disk_reserve_bytes.to_string()),
-("table-dirs", list(&self.table_dirs)),
-("wal-dirs", list(&self.wal_dirs)),
-("gateway-threads", self.gateway_threads.to_string()),
-("sentinel-name", self.sentinel_name.clone()),
-]);
+        let list = |dirs: &[PathBuf]| Vec::from_iter(dirs.iter().map(|dir| dir.to_string_lossy())).join(",");
+        shown.extend([
+            ("admin-tls", if self.admin_tls { "yes" } else { "no" }.to_owned()),
+            ("disk-reserve", self.disk_reserve_bytes.to_string()),
+            ("table-dirs", list(&self.table_dirs)),
+            ("wal-dirs", list(&self.wal_dirs)),
+            ("gateway-threads", self.gateway_threads.to_string()),
+            ("sentinel-name", self.sentinel_name.clone()),
+        ]);
         shown
     }
 }

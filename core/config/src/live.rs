@@ -55,8 +55,8 @@ pub struct Live {
     pub tls: TlsRules,
     /// Every setting by its name, secrets left out, and those of Redis that its tools ask for.
     pub shown: BTreeMap<String, String>,
-/// The name that Sentinel clients ask for.
-pub sentinel_name: String,
+    /// The name that Sentinel clients ask for.
+    pub sentinel_name: String,
 }
 
 impl Default for Live {
@@ -81,7 +81,7 @@ impl Default for Live {
             notifications: Notifications::default(),
             tls: TlsRules::default(),
             shown: BTreeMap::new(),
-sentinel_name: crate::SENTINEL_NAME.to_owned(),
+            sentinel_name: crate::SENTINEL_NAME.to_owned(),
         }
     }
 }

@@ -79,7 +79,7 @@ impl Given {
             own.filter(fits).ok_or_else(|| expected.clone())
         })?;
         let own = own.ok_or(ConfigError::WhichNode)?;
-        if !self.nodes_tls()?.are_given() && !exposed && !planted::is("open-without-password") {
+        if !self.nodes_tls()?.are_given() && !exposed {
             self.refuse_exposed(&all)?;
         }
         let replication_factor = self.count("replication-factor")?;

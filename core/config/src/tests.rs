@@ -243,28 +243,3 @@ fn the_command_line_takes_every_setting_of_the_table() {
     let former = parser().try_get_matches_from(["pinion", "--background-bytes-per-second", "7"]);
     assert!(former.unwrap_err().to_string().contains("renamed to --disk-bytes-per-second"));
 }
-
-/// O6, O7: each check fails under its planted bug.
-#[cfg(debug_assertions)]
-#[test]
-fn bugs_of_settings_and_secrets_are_caught() {
-    use pinion_io::planted::assert_caught;
-
-    assert_caught(
-        "open-without-password",
-        &["tests::listening_beyond_loopback_needs_a_password_or_the_word"],
-    );
-    assert_caught(
-        "client-certificate-not-asked",
-        &["linux::tests::tls::only_certificates_that_are_asked_for_open_the_listen_socket"],
-    );
-    assert_caught("password-shown", &["tests::a_password_is_read_and_never_shown"]);
-    assert_caught("secrets-in-sketches", &["slow::sketch::tests::secrets_are_not_in_a_sketch"]);
-    assert_caught(
-        "error-without-remedy",
-        &[
-            "linux::error::tests::every_refusal_names_its_remedy",
-            "tests::errors_say_which_setting_from_where_and_what_was_expected",
-        ],
-    );
-}

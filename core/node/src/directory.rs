@@ -72,7 +72,7 @@ pub enum DirectoryError {
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
-    _lock: Option<FileLock>,
+    _lock: FileLock,
 }
 
 impl Directory {
@@ -97,8 +97,7 @@ impl Directory {
             .map_err(|errno| unusable("written to", errno))?;
         let mut lock = std::fs::File::from(lock);
         let held = match FileLock::take(&lock) {
-            Ok(held) => Some(held),
-            Err(_) if planted::is("directory-not-locked") => None,
+            Ok(held) => held,
             Err(Errno::WOULDBLOCK) => {
                 let mut text = String::new();
                 let holder =

@@ -261,8 +261,7 @@ fn serve(
     let mut upkeep = || {
         address_book.iter_mut().for_each(AddressBook::update);
         shared_users.update_marker();
-        if healthy_cores.load(Ordering::Relaxed) == cores || pinion_io::planted::is("orphans-removed-at-once")
-        {
+        if healthy_cores.load(Ordering::Relaxed) == cores {
             let count = opened.remove_orphans();
             if count > 0 {
                 info!(target: NODE, "removed {count} unused files from table-dirs and wal-dirs");
@@ -525,7 +524,7 @@ fn live(config: &Config, clients_possible: usize, tls: TlsRules) -> Live {
         notifications: Notifications { classes: config.event_classes, ..Notifications::default() },
         tls,
         sentinel_name: config.sentinel_name.clone(),
-shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree(),
+        shown: own.chain(fixed).map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree(),
     }
 }
 

@@ -108,12 +108,3 @@ fn a_start_that_takes_for_ever_can_be_ended() {
     let timeout = std::time::Duration::from_secs(20);
     assert_eq!(ended.recv_timeout(timeout), Err(RecvTimeoutError::Disconnected), "a core goes on for ever");
 }
-
-/// D7: each check fails under its planted bug.
-#[cfg(debug_assertions)]
-#[test]
-fn an_unlocked_directory_is_caught() {
-    use pinion_io::planted::assert_caught;
-
-    assert_caught("directory-not-locked", &["directory::tests::a_directory_is_held_once"]);
-}

@@ -143,7 +143,7 @@ impl Program for ScriptJob {
         }
         Some(Box::pin(async move {
             // The last run may have failed because the libraries have changed.
-            if self.has_used_libraries.take() && !pinion_io::planted::is("stale-libraries-reused") {
+            if self.has_used_libraries.take() {
                 self.ticket.set(self.scripts.registry.admit(false));
             }
             for wanted in self.steps.iter().filter_map(|(_, wanted)| *wanted) {
@@ -211,10 +211,8 @@ impl ScriptJob {
                 Err(Stop::Failed(text)) => runner.encoded(|encoder| encoder.error(&text)),
                 Err(Stop::Aborted(abort)) => return Err(abort),
                 Err(Stop::Ended(text)) => {
-                    if !pinion_io::planted::is("halted-script-keeps-writes") {
-                        session.end_job(false);
-                        session.begin_job();
-                    }
+                    session.end_job(false);
+                    session.begin_job();
                     out.clear();
                     Part::Failure(&text).put(&mut out);
                     return Ok(out);

@@ -271,8 +271,7 @@ impl Registry {
         if epoch > cache.epoch {
             *cache = Cache { epoch, ..Cache::default() };
         }
-        let covered =
-            if pinion_io::planted::is("script-cache-unchecked") { Ticket(u64::MAX) } else { covered };
+
         self.validated.update(|validated| validated.max(covered));
         match (wanted.filter(|_| epoch == cache.epoch), values.next().flatten()) {
             (Some(Wanted::Script(digest)), Some(text)) => {

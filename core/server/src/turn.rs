@@ -561,9 +561,6 @@ impl Core {
         let ready = self.run_groups(outbox);
         let grouped = self.clock.counter();
         let more = self.reply(outbox);
-        if planted::is("replies-after-background") {
-            self.tasks.run(Class::Background, 10 * BACKGROUND_MICROS);
-        }
         self.follow_reservations();
         let counters = &mut self.connections.router.counters;
         self.observer.sample_rates(counters, &self.clock);

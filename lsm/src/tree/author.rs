@@ -26,7 +26,7 @@ impl Author<'_> {
     }
 
     /// Whether [tact](crate::write_pacing) is called for; then it has waited until a piece may be written.
-    pub async fn take_tactful_turn(self) -> bool {
+    pub async fn take_paced_turn(self) -> bool {
         let engine = self.engine;
         let turn = engine.member().write_pacing().take_turn(engine.timer.now(), engine.backlog());
         if let Some(at) = turn {

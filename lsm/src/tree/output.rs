@@ -254,7 +254,7 @@ impl<'a> Writer<'a> {
     async fn write(&mut self, mut len: usize, mut take: impl FnMut(&mut [u8])) -> Result<(), DiskError> {
         let engine = self.author.engine;
         self.author.take_tokens(len).await;
-        while len >= PIECE_BYTES && self.author.take_tactful_turn().await {
+        while len >= PIECE_BYTES && self.author.take_paced_turn().await {
             let begun = engine.timer.now();
             self.start(PIECE_BYTES, &mut take).await?;
             self.last_written().await?;

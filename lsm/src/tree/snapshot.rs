@@ -34,7 +34,7 @@ pub(super) struct Snapshots {
 impl Snapshots {
     /// The timestamps below `end`, in ascending order.
     pub fn below(&self, end: Timestamp) -> impl Iterator<Item = Timestamp> {
-        self.open.range(..(end, 0)).map(|((at, _), _)| *at).filter(|_| !planted::is("snapshot-compacted"))
+        self.open.range(..(end, 0)).map(|((at, _), _)| *at)
     }
 }
 
@@ -42,9 +42,7 @@ impl Tree {
     /// Keeps the rows at `at` readable. It must not be below the safe point, and all its rows must have been put.
     #[must_use]
     pub fn snapshot(&self, at: Timestamp) -> Snapshot {
-        if !planted::is("snapshot-overwritten") {
-            self.keep_versions();
-        }
+        self.keep_versions();
         let Snapshots { created, open } = &mut *self.shared.snapshots.borrow_mut();
         *created += 1;
         open.insert((at, *created), None);
@@ -54,9 +52,7 @@ impl Tree {
     /// Gives the snapshots their own sources, because rows are about to leave the tree.
     pub(super) fn detach_snapshots(&self) {
         let shared = &self.shared;
-        for sources in
-            shared.snapshots.borrow_mut().open.values_mut().filter(|_| !planted::is("snapshot-excised"))
-        {
+        for sources in shared.snapshots.borrow_mut().open.values_mut() {
             sources.get_or_insert_with(|| Box::new((shared.memtables.borrow().clone(), shared.version())));
         }
     }

@@ -83,8 +83,7 @@ impl Combiner {
             state.slots.resize(index + 1, Slot::Idle);
         }
         if let Slot::Idle | Slot::Queued(_) = state.slots[index] {
-            let joins = state.deadline.is_some() && planted::is("late-core-joins-request");
-            state.slots[index] = if joins { Slot::Requested(demand) } else { Slot::Queued(demand) };
+            state.slots[index] = Slot::Queued(demand);
         }
         state.deadline.is_some()
     }
@@ -108,7 +107,7 @@ impl Combiner {
     pub fn request(&self, seed: u64, now: Mono) -> Option<(u64, u64)> {
         let mut state = self.lock();
         state.expire(now);
-        let is_in_flight = state.deadline.is_some() && !planted::is("requests-not-combined");
+        let is_in_flight = state.deadline.is_some();
         if is_in_flight || !state.slots.iter().any(|slot| matches!(slot, Slot::Queued(_))) {
             return None;
         }

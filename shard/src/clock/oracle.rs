@@ -183,7 +183,7 @@ impl Leading {
     fn is_renewal_due(&self, now: Mono, next: Timestamp) -> bool {
         let Some(renewed) = self.renewed else { return true };
         let left_ms = self.stored.ceiling.millis().saturating_sub(next.millis());
-        let used = left_ms < CEILING_WINDOW_MS / 2 && !planted::is("ceiling-renewed-by-time-only");
+        let used = left_ms < CEILING_WINDOW_MS / 2;
         used || now >= renewed.plus_millis(CEILING_RENEWAL_MS)
     }
 

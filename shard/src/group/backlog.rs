@@ -42,7 +42,6 @@ impl Group {
             && self.has_committed_own_entry()
             && !self.machine.apply.is_held()
             && is_disk_well()
-            && !planted::is("backlog-looks-like-outage")
         {
             self.backlog.seen_at = now;
         }
@@ -64,7 +63,6 @@ impl Group {
         if moment.lock_wait_ms_max > 0
             && since.plus_millis(moment.lock_wait_ms_max.max(moment.wait_ms_max)) <= moment.mono
             && !is_disk_well()
-            && !planted::is("stuck-tables-awaited")
         {
             *since = moment.mono;
             if self.commits_alone() {

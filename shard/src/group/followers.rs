@@ -42,7 +42,6 @@ impl Group {
         };
         voters.iter().filter(is_copy).count() > voters.len() / 2
             || (self.needs_repair() && !self.voters_with_rows().any(|voter| self.has_heard(voter, now)))
-            || (self.needs_repair() && planted::is("damaged-leader-drops-voter"))
             || planted::is("voter-leaves-with-the-rows")
     }
 
@@ -60,7 +59,6 @@ impl Group {
             let asked_since = Mono(now.0.saturating_sub(LEASE_MS * 1_000_000));
             (self.condition_of(voter).is_none() || self.node.confirmed_by(voter) <= Some(LogIndex(0)))
                 && !self.ready_before(asked_since)
-                && !planted::is("unheard-voter-written-off")
         };
         let is_able = |&voter: &ReplicaId| {
             !is_faulty(voter) && (self.has_copy(voter, self.node.prev().index) || may_answer(voter))
@@ -97,7 +95,6 @@ impl Group {
         let works = |replica| self.has_heard(replica, now) && !self.has_faulty_disk(replica);
         self.node.is_leader()
             && self.node.confirmed().any(|(replica, last)| positions.contains(&last) && works(replica))
-            && !planted::is("log-shrinks-after-snapshot")
     }
 
     /// Whether this leader has had no answer from a follower since `then`, and has led for that long.
@@ -108,8 +105,7 @@ impl Group {
 
     /// Whether a follower has said that its rows are sound.
     pub fn has_rows(&self, replica: ReplicaId) -> bool {
-        self.condition_of(replica)
-            .is_some_and(|condition| !condition.lacks_rows || planted::is("missing-rows-ignored"))
+        self.condition_of(replica).is_some_and(|condition| !condition.lacks_rows)
     }
 
     /// Whether the last answer of any follower reported missing rows.
@@ -142,7 +138,7 @@ impl Group {
         out: &mut dyn Replies,
     ) {
         // A delayed answer says nothing about an `Adopt` that the follower has acknowledged since.
-        condition.lacks_rows |= committed < self.last_adoption && !planted::is("stale-condition-believed");
+        condition.lacks_rows |= committed < self.last_adoption;
         match self.conditions.iter_mut().find(|(known, _)| *known == from) {
             Some((_, known)) => *known = (condition, now),
             None => self.conditions.push((from, (condition, now))),

@@ -154,7 +154,6 @@ impl Claim {
 
     /// Whether a read that is served at once, with this expiry time, takes effect before its owner.
     fn admits_read(&self, time_ms: u64) -> bool {
-        let time_ms = if planted::is("read-passes-after-deadline") { 0 } else { time_ms };
         match self.stage {
             Stage::Granted { .. } => time_ms < self.admits_reads_until_ms,
             Stage::Requested(_) => self.follows_steps,
@@ -169,7 +168,6 @@ impl Claim {
             && later.owner.is_some()
             && !matches!(later.keys, KeySet::All)
             && self.admits_read(time_ms)
-            && !planted::is("shared-lock-waits-for-steps")
     }
 
     fn is_held_from(&self, core: CoreId) -> bool {
@@ -475,8 +473,7 @@ impl Group {
         let Some(stays) = stays else {
             // A lock on all keys would stop the whole group meanwhile.
             claim.follows_steps |= !matches!(claim.keys, KeySet::All)
-                && earlier.iter().any(|other| other.admits_reads_until_ms > 0 && other.conflicts(claim))
-                && !planted::is("steps-look-like-outage");
+                && earlier.iter().any(|other| other.admits_reads_until_ms > 0 && other.conflicts(claim));
             let times = (moment.mono, self.latest_time_ms(time_ms));
             return !(self.refuse_if_overdue(claim, moment, out)
                 || self.make_way(claim, earlier, times, out)

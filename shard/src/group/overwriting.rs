@@ -20,7 +20,7 @@ impl Group {
     #[inline]
     pub fn run_apply(&mut self, discards_history: bool, out: &mut dyn Replies) -> Result<bool, Halt> {
         let (leads, apply) = (self.leads_ready(), &mut self.machine.apply);
-        let has_no_reader = self.waiting.is_empty() || planted::is("overwritten-under-waiting-read");
+        let has_no_reader = self.waiting.is_empty();
         apply.allow_overwriting(discards_history && leads && has_no_reader);
         self.machine.discards_history = discards_history;
         let result = apply.run_dyn(APPLY_COMMANDS_MAX, out);

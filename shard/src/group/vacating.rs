@@ -25,8 +25,7 @@ impl Group {
     pub fn may_close(&self) -> bool {
         // Rows are removed at a later boundary. An idle group has none if the tables hold its last entry.
         let is_flushed_copy = self.releasing_notice().is_some()
-            && self.machine.apply.tree().flushed_index() == self.node.last().index
-            && !planted::is("flushed-replica-stays");
+            && self.machine.apply.tree().flushed_index() == self.node.last().index;
         let is_idle = self.state.is_running() && !self.node.is_leader() && self.node.is_settled();
         is_idle && (!self.has_something() || is_flushed_copy)
     }

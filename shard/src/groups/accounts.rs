@@ -201,8 +201,7 @@ impl Groups {
         let Some(asked) = asked.filter(|asked| (asked.installed, asked.stored) == (installed, stored)) else {
             return Some(self.env.now.mono);
         };
-        let is_recent =
-            |at: Mono| Mono(asked.sent) < at.plus_millis(AWAITED_MS) || planted::is("users-polled-for-ever");
+        let is_recent = |at: Mono| Mono(asked.sent) < at.plus_millis(AWAITED_MS);
         let is_awaited = self.env.peers.cluster_view.accounts.awaited_at().is_some_and(is_recent);
         let pause_ms = match is_granted {
             true if is_awaited => POLL_MS,

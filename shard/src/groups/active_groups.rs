@@ -149,7 +149,6 @@ impl Groups {
         };
         !group.has_joined()
             && self.catalog().and_then(|it| it.job_of(group.id.0)).is_some_and(|(_, job)| brings_it(job))
-            && !planted::is("move-delays-start")
     }
 
     /// One of the groups that keep this core from [being ready](Groups::is_ready), and how many they are, if none of them hears a leader:

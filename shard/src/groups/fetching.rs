@@ -23,7 +23,7 @@ impl Groups {
         let (combiner, now, core) = (&env.peers.cluster_view.combiner, env.now.mono, CoreId(0));
         let needs_request =
             wanted > 0 && keeper != own && !env.fetched.demand(combiner, env.core, wanted, now);
-        if env.core != core && !planted::is("any-core-asks-for-time") {
+        if env.core != core {
             if needs_request && combiner.call() {
                 env.view.to_wake = env.view.to_wake.max(1);
             }

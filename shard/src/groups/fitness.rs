@@ -117,15 +117,12 @@ impl Groups {
     fn shows_full_disk(&self, mut members: impl Iterator<Item = usize>) -> bool {
         let are_tables_full = self.env.engine.paused().is_some_and(|error| error.is_full())
             || members.any(|at| self.refusal(at) == Some(ReplyError::NoSpace));
-        self.env.wal.writable().is_err() || (are_tables_full && !planted::is("full-tables-ignored"))
+        self.env.wal.writable().is_err() || are_tables_full
     }
 
     /// Why this core cannot serve, unless its counters show that.
     #[must_use]
     pub fn outage(&self) -> Option<Outage> {
-        if planted::is("outage-unreported") {
-            return None;
-        }
         let now = self.env.now.mono;
         if self.env.is_disk_hung(now) {
             return Some(Outage::HungDisk);
@@ -161,19 +158,15 @@ impl Groups {
     /// Notices a full, failing or hung disk even if the log is idle, or still works.
     fn watch_disk(&mut self) {
         let (failures, until) = (self.env.disk.failures(), self.env.now.mono.plus_millis(FULL_MS));
-        let known =
-            self.fitness.failures.replace(failures).filter(|_| !planted::is("failed-checkpoint-ignored"));
-        let known = known.unwrap_or(failures);
-        if (failures.no_space > known.no_space && !planted::is("full-tables-ignored"))
-            || self.shows_full_disk(self.env.active_groups.awake.iter())
-        {
+        let known = self.fitness.failures.replace(failures).unwrap_or(failures);
+        if failures.no_space > known.no_space || self.shows_full_disk(self.env.active_groups.awake.iter()) {
             self.fitness.full_until = until;
         }
         // Reads and flushes also count with other causes, such as a file that is too short.
         let is_failing = self.late.take_disk_failure()
             || self.env.engine.paused().is_some_and(|error| !error.is_full())
             || failures.io_errors > known.io_errors;
-        if is_failing && !planted::is("failing-tables-ignored") {
+        if is_failing {
             self.fitness.failing_until = until;
         }
         self.watch_oldest_operation();
@@ -200,17 +193,14 @@ impl Groups {
 
     fn watch_oldest_operation(&mut self) {
         let before = std::mem::replace(&mut self.fitness.oldest_operation, self.env.disk.oldest_operation());
-        let is_stalled = before.is_some()
-            && before == self.fitness.oldest_operation
-            && !planted::is("hung-tables-unnoticed");
+        let is_stalled = before.is_some() && before == self.fitness.oldest_operation;
         self.env.disk_stalled_ms = if is_stalled { self.env.disk_stalled_ms + TICK_MS } else { 0 };
     }
 
     /// Notices a stalled core of this node. Forwarded requests arrive through any core, and timestamps through core 0.
     fn watch_siblings(&mut self, due: Mono) {
         let oldest = self.env.peers.cluster_view.note_tick(self.env.core, self.env.now.mono);
-        let is_stalled = due >= oldest.plus_millis(self.env.election_ticks as u64 * TICK_MS)
-            && !planted::is("stalled-sibling-ignored");
+        let is_stalled = due >= oldest.plus_millis(self.env.election_ticks as u64 * TICK_MS);
         if !std::mem::replace(&mut self.fitness.has_stalled_sibling, is_stalled) && is_stalled {
             self.wake_all();
         }
@@ -233,8 +223,7 @@ impl Groups {
     #[inline]
     pub(super) fn log_deadline(&self) -> Option<Mono> {
         let Options { lock_wait_ms_max: timeout_ms, wait_ms_max, .. } = self.env.options;
-        let oldest =
-            self.env.flights.front().filter(|_| timeout_ms > 0 && !planted::is("hung-log-awaited"))?;
+        let oldest = self.env.flights.front().filter(|_| timeout_ms > 0)?;
         Some(oldest.since.max(self.fitness.given_up_at).plus_millis(timeout_ms.max(wait_ms_max)))
     }
 
@@ -265,7 +254,7 @@ impl Groups {
             _ if planted::is("cut-link-ignored") => Handicap::NONE,
             unreachable => Handicap::of_links(unreachable),
         };
-        if handicap == Handicap::DISK && !planted::is("stuck-requests-kept") {
+        if handicap == Handicap::DISK {
             self.give_up_requests(out);
         }
         if self.leadership.judge_fitness(&mut self.env, due, fault, handicap) {

@@ -166,8 +166,7 @@ impl Jobs {
             (Phase::Handing, ..)
                 if job.abandon.is_none()
                     && !group.machine.apply.state().tenure.has_finished(id)
-                    && group.lacks_quorum_of_disks(env.now.mono)
-                    && !pinion_io::planted::is("hopeless-fence") =>
+                    && group.lacks_quorum_of_disks(env.now.mono) =>
             {
                 let why = "too few voters have the rows and a working disk; check the disks of its nodes";
                 Some(Progress::Stuck { job: id, why: why.to_owned() })

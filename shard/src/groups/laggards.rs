@@ -70,8 +70,7 @@ impl Groups {
             }
             let Member { group, snapshots, .. } = &mut self.members[at];
             // A replica that is fed from the log catches up only if the next entries stay in memory during a read.
-            let is_read = self.laggards.reads.iter().any(|reading| reading.laggard.0 == at)
-                && !pinion_io::planted::is("laggard-chases-evictions");
+            let is_read = self.laggards.reads.iter().any(|reading| reading.laggard.0 == at);
             group.node.evict(share.saturating_add(if is_read { ENTRY_BYTES_MAX } else { 0 }));
             let surplus = LogIndex(group.node.evicted().0.saturating_sub(entries_max));
             if surplus > group.node.prev().index {
@@ -101,15 +100,13 @@ impl Groups {
         let is_fed = group.feeds_follower_at(&positions, self.env.now.mono);
         let is_kept = (is_offered || is_fed) && bytes < 2 * normal_bytes;
         // Copies of a group that fills the log would free nothing.
-        let is_small =
-            group.node.kept_bytes() <= normal_bytes / 2 || pinion_io::planted::is("full-segments-copied");
+        let is_small = group.node.kept_bytes() <= normal_bytes / 2;
         if is_kept
             && is_small
             && (is_fed || snapshots.has_given_pieces())
             && bytes >= normal_bytes + normal_bytes / 2
             && wal.rewrite_cost_bytes(group.id) <= 2 * normal_bytes
             && wal.writable().is_ok()
-            && !pinion_io::planted::is("catch-up-displaced")
         {
             wal.rewrite(group.id);
         }

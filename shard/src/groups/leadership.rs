@@ -149,8 +149,8 @@ impl Leadership {
     fn note_delay(&mut self, delay_ms: u64) -> bool {
         const FORGIVEN_MS: u64 = TICK_MS / 3;
         const LIMIT_MS: u64 = 2 * SLOW_MS - FORGIVEN_MS;
-        let shortest_ms = if pinion_io::planted::is("short-stalls-ignored") { SLOW_MS } else { TICK_MS };
-        let stall_ms = if delay_ms < shortest_ms { 0 } else { delay_ms.min(SLOW_MS) };
+
+        let stall_ms = if delay_ms < TICK_MS { 0 } else { delay_ms.min(SLOW_MS) };
         self.stalled_ms = LIMIT_MS.min(self.stalled_ms.saturating_sub(FORGIVEN_MS) + stall_ms);
         self.stalled_ms == LIMIT_MS
     }
@@ -178,11 +178,7 @@ impl Leadership {
     /// The voter that can take over and has the lowest handicap, if that is below this core's.
     /// A leader with a faulty disk prefers one that has caught up, because it may be unable to send a snapshot.
     fn fitter_voter(&self, group: &Group, env: &Env) -> Option<(Handicap, ReplicaId)> {
-        let is_stuck = |voter| {
-            self.handicap == Handicap::DISK
-                && !group.has_caught_up(voter)
-                && !pinion_io::planted::is("lagging-heir-awaited")
-        };
+        let is_stuck = |voter| self.handicap == Handicap::DISK && !group.has_caught_up(voter);
         Self::voters_below(group, self.handicap)
             .filter(|&(_, voter)| group.has_heard(voter, env.now.mono) && group.has_rows(voter))
             .min_by_key(|&(handicap, voter)| (is_stuck(voter), handicap, !group.may_succeed(voter)))
@@ -236,11 +232,7 @@ impl Leadership {
         let has_led_long = group.ready_before(Mono(now.0.saturating_sub(HAND_OVER_AFTER_MS * 1_000_000)));
         let is_due = has_led_long && now >= self.next_transfer && group.configuration.is_settled();
         // A command that runs in steps would begin again. Only an operator's choice does not wait for it.
-        let may_interrupt = |voter| {
-            !group.has_spills()
-                || group.configuration.pinned() == Some(voter)
-                || pinion_io::planted::is("balance-interrupts-steps")
-        };
+        let may_interrupt = |voter| !group.has_spills() || group.configuration.pinned() == Some(voter);
         Self::betters(group, env).find(|voter| is_due && may_succeed(voter) && may_interrupt(*voter))
     }
 

@@ -106,9 +106,7 @@ impl Groups {
         self.mark(at);
         let moment = self.env.moment(self.refusal(at));
         let proposed = self.members[at].group.propose_record(record, &moment, out);
-        if !planted::is("records-logged-by-group")
-            && let Err(halt) = self.take_ready(at)
-        {
+        if let Err(halt) = self.take_ready(at) {
             self.repair_or_halt(at, &halt, out);
             return None;
         }

@@ -30,8 +30,7 @@ impl Env {
                 && wanted.is_large()
                 && (has.level, has.time_shift_ms, &has.readers)
                     == (wanted.level, wanted.time_shift_ms, &wanted.readers)
-                && (placed.all(|replica| wanted.replicas.binary_search(replica).is_ok())
-                    || planted::is("removed-member-overlooked"))
+                && placed.all(|replica| wanted.replicas.binary_search(replica).is_ok())
         };
         has.version < wanted.version && !is_unaffected()
     }
@@ -78,7 +77,6 @@ impl Env {
             && next.members.is_large()
             && next.members.level >= Level::VACANCIES
             && next.placement.is_some()
-            && !planted::is("members-listed-in-every-group")
         {
             next.members.replicas.clear();
         }

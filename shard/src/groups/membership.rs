@@ -298,11 +298,7 @@ impl Groups {
         // would stop the cluster during the whole copy.
         let is_copied =
             || self.env.peers.cluster_view.cores_copied(wanted.version) == usize::from(self.env.layout.cores);
-        if changes_voters
-            && node.is_only_voter()
-            && !is_copied()
-            && !pinion_io::planted::is("joiner-votes-early")
-        {
+        if changes_voters && node.is_only_voter() && !is_copied() {
             return;
         }
         let stays = next.voters.contains(&self.env.layout.replica()) || !next.outgoing.is_empty();
@@ -312,7 +308,7 @@ impl Groups {
         }
         // This leader loses its vote. A voter with a faulty disk may be unable to campaign, and each failed
         // transfer pauses the group.
-        let can_lead = |voter| !group.has_faulty_disk(voter) || pinion_io::planted::is("full-disk-made-heir");
+        let can_lead = |voter| !group.has_faulty_disk(voter);
         let heir = next.voters.iter().copied().find(|voter| group.has_caught_up(*voter) && can_lead(*voter));
         if let Some(heir) = heir {
             self.env.hand_over_to(&mut self.members[at].group, heir);

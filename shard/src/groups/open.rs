@@ -179,9 +179,7 @@ impl Groups {
         {
             peers.get_company(now.mono);
         }
-        if !pinion_io::planted::is("leftovers-kept") {
-            remove_leftovers(&disk, &layout.groups_on(core)).await;
-        }
+        remove_leftovers(&disk, &layout.groups_on(core)).await;
         let sampling = super::traffic::Sampling::open(&disk, core, layout.cores, &options).await;
         // They are listed again at the next start if this fails.
         let checkpoints = disk.list("").await.unwrap_or_default();

@@ -49,7 +49,6 @@ impl Groups {
         // A new member may be about to get a replica. A notice would make it ready before that (M5).
         if let Some(earlier) = &group.earlier_members
             && self.env.leader_lags(group)
-            && !planted::is("joiner-told-too-early")
         {
             uninformed.retain(|member| earlier.replicas.binary_search(member).is_ok());
         }
@@ -76,7 +75,7 @@ impl Groups {
         let Some(&member) = self.env.peers.members.replicas.iter().find(|it| it.node() == node) else {
             return;
         };
-        for at in (0..self.members.len()).filter(|_| !planted::is("returned-member-uninformed")) {
+        for at in 0..self.members.len() {
             let group = &mut self.members[at].group;
             if group.configuration.is_of_large_cluster()
                 && group.id >= FIRST_DATA_GROUP

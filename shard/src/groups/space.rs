@@ -60,12 +60,8 @@ impl RewritePace {
     /// Call this in every turn, because the log may soon grow again.
     fn allows(&mut self, wal: &Wal, segment_bytes: u64) -> bool {
         self.last.take_if(|start| {
-            let copied_bytes = if planted::is("large-entry-copied-again") {
-                0
-            } else {
-                wal.rewritten_bytes() - start.rewritten_bytes
-            };
-            (wal.retained_bytes() < start.retained_bytes && !planted::is("log-freed-at-half-rate"))
+            let copied_bytes = wal.rewritten_bytes() - start.rewritten_bytes;
+            wal.retained_bytes() < start.retained_bytes
                 || wal.metrics().segments_started
                     >= start.segments_started + 2 + 2 * copied_bytes / segment_bytes
         });
@@ -185,7 +181,7 @@ impl Groups {
             }
             let member = &self.members[at];
             // No flush frees unapplied entries, so they are copied forward.
-            let awaits_flush = member.group.has_unflushed_rows() || planted::is("unapplied-entry-holds-log");
+            let awaits_flush = member.group.has_unflushed_rows();
             // What tables hold already stays for a replica that is behind: another flush would not free it.
             let frees =
                 awaits_flush && member.group.machine.apply.tree().flushed_index() <= member.group.log.flushed;

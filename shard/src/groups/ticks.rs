@@ -14,9 +14,7 @@ impl Groups {
     /// Takes over the election timeout of a new catalog. Each replica gets it at its next tick.
     pub(super) fn follow_election_timeout(&mut self, catalog: &Catalog) {
         let millis = Setting::named(ELECTION_TIMEOUT).and_then(|setting| setting.value(&catalog.settings));
-        if !pinion_io::planted::is("election-timeout-ignored") {
-            self.env.election_ticks = millis.expect("the setting has a default").div_ceil(TICK_MS) as usize;
-        }
+        self.env.election_ticks = millis.expect("the setting has a default").div_ceil(TICK_MS) as usize;
     }
 
     /// Lets the election clocks tick. Between two ticks passes at least the time of one, also after a pause.
@@ -60,9 +58,7 @@ impl Groups {
                     ));
                     continue;
                 }
-                if !pinion_io::planted::is("returned-replica-looks-vacant") {
-                    group.node.clear_vote_marker(VACATED);
-                }
+                group.node.clear_vote_marker(VACATED);
                 group.node.tick();
                 // Followers with full disks answer heartbeats and take no entries: who waits for these must hear something.
                 if group.node.is_stuck() && group.has_proposed() {

@@ -155,7 +155,7 @@ impl<'a> Planner<'a> {
             [node.disk_bytes, node.cores.into()].map(|amount| amount.max(1) as f64)
         };
         let resources = Vec::from_iter(nodes.iter().map(resources));
-        for part in [BYTES, LOAD].into_iter().filter(|_| !pinion_io::planted::is("nodes-count-as-equal")) {
+        for part in [BYTES, LOAD] {
             let mean = resources.iter().map(|own| own[part]).sum::<f64>() / nodes.len() as f64;
             for (node, own) in nodes.iter().zip(&resources) {
                 self.accounts[*node].burden.capacity[part] = (own[part] / mean).max(CAPACITY_MIN);

@@ -327,9 +327,7 @@ impl Census {
         let slots = range.start.slot().0..=range.end.previous().slot().0;
         let mut slots =
             slots.take(self.written.len()).map(|slot| usize::from(slot) & (self.written.len() - 1));
-        count.at <= at
-            && time_ms <= count.expiry_min_ms
-            && (slots.all(|slot| self.written[slot] <= count.at) || planted::is("stale-key-count"))
+        count.at <= at && time_ms <= count.expiry_min_ms && slots.all(|slot| self.written[slot] <= count.at)
     }
 
     /// What is known about the start of a range within one database. An uncounted part has about

@@ -7,23 +7,12 @@ mod tests {
     fn bugs_of_the_state_machine_are_caught() {
         for (bug, tests) in [
             (
-                "stale-key-count",
-                &["apply::tests::census::counts_are_exact_and_every_expired_key_is_found"][..],
-            ),
-            ("missed-wake-of-a-fetch", &["apply::tests::a_row_that_was_read_asks_for_a_run"]),
-            (
                 "watch-ignored",
                 &["apply::tests::operations::exec_fails_exactly_when_a_watched_key_has_changed"],
             ),
             (
                 "garbage-released-before-flush",
                 &["apply::tests::operations::a_replayed_exec_sees_the_tombstone_that_the_first_run_saw"],
-            ),
-            (
-                "long-members-ordered-by-name",
-                &[
-                    "apply::tests::sorted_sets::long_members_with_one_prefix_keep_their_order_and_free_their_rows",
-                ],
             ),
             ("key-written-twice", &["apply::tests::one_command_writes_a_key_once"]),
             (

@@ -182,10 +182,10 @@ impl ReplyError {
     #[must_use]
     pub fn code(self) -> u32 {
         match self {
-Self::Moved { slot } => return MOVED_CODE + u32::from(slot),
-Self::Locked => return LOCKED_CODE,
-_ => {}
-}
+            Self::Moved { slot } => return MOVED_CODE + u32::from(slot),
+            Self::Locked => return LOCKED_CODE,
+            _ => {}
+        }
         BY_CODE.iter().position(|&known| known == self).expect("every error without a field is listed") as u32
     }
 
@@ -194,7 +194,7 @@ _ => {}
     pub fn from_code(code: u32) -> Option<Self> {
         match code.checked_sub(MOVED_CODE) {
             Some(_) if code == LOCKED_CODE => Some(Self::Locked),
-Some(slot) => Some(Self::Moved { slot: u16::try_from(slot).ok()? }),
+            Some(slot) => Some(Self::Moved { slot: u16::try_from(slot).ok()? }),
             None => BY_CODE.get(code as usize).copied(),
         }
     }

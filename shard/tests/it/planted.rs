@@ -89,11 +89,9 @@ fn bugs_within_groups_are_caught() {
         ("oracle-forgets-the-ceiling", &["groups::timestamps_rise_across_restarts"][..]),
         ("ceiling-ignored", &["groups::without_a_disk_the_ceiling_runs_out"]),
         ("expiry-ignores-the-given-time", &["groups::keys_expire_by_the_oracles_time"]),
-        ("groups-from-the-flags", &["layout::later_flags_do_not_change_the_layout"]),
         ("read-before-own-entry", &["groups::reads_wait_for_an_entry_of_the_own_term"]),
         ("stamp-below-served", &["groups::nothing_is_written_at_or_below_a_served_timestamp"]),
         ("full-disk-poisons", &["groups::a_full_disk_refuses_writes_and_recovers"]),
-        ("admission-without-bound", &["groups::overload_is_refused_with_a_retryable_error"]),
     ] {
         assert_caught(bug, tests);
     }

@@ -21,15 +21,6 @@ pub struct Arguments {
     /// The seeds.
     #[command(flatten)]
     pub seeds: Seeds,
-}
-
-/// [`Arguments`], and the flags that were added after that type was released.
-#[derive(Parser)]
-#[command(name = "pinion-sim", about = ABOUT)]
-pub struct CommandLine {
-    /// The other arguments.
-    #[command(flatten)]
-    pub arguments: Arguments,
     /// Simulate clusters in which many features run together under lasting faults, and require progress
     #[arg(long, conflicts_with_all = ["cluster", "groups", "shrink", "steps"], help_heading = "Simulation")]
     pub mixed: bool,

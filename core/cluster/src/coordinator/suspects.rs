@@ -25,7 +25,6 @@ impl Suspects {
     pub fn note(&self, abort: Abort, begun: Mono, link: &Link) {
         if let Abort::Unavailable(group, ReplyError::TryAgain) = abort
             && begun.plus_millis(LONG_WAIT_MS) <= link.now()
-            && !planted::is("silent-group-holds-locks")
         {
             let mut groups = self.0.borrow_mut();
             groups.retain(|other| *other != group && link.groups().contains(other));
@@ -41,7 +40,9 @@ impl Suspects {
             let question = ListPins { nothing: Default::default() }.encode();
             let answer = link.read(group, 0, question).await;
             // A fenced replica answers `Moved` even if its group has no leader.
-            if let Err(error @ (ReplyError::TryAgain | ReplyError::Moved { .. } | ReplyError::Locked)) = answer {
+            if let Err(error @ (ReplyError::TryAgain | ReplyError::Moved { .. } | ReplyError::Locked)) =
+                answer
+            {
                 return Err(Abort::Unavailable(group, error));
             }
             self.0.borrow_mut().retain(|other| *other != group);

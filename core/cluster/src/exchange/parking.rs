@@ -389,9 +389,6 @@ impl<C: Collector> Context<'_, C> {
         for group in std::mem::take(&mut parked.stirred) {
             let Some((_, queues)) = parked.groups.get_mut(&group) else { continue };
             let mut round = queues.begin_round();
-            if planted::is("blocked-served-in-reverse") {
-                round.reverse();
-            }
             for requester in round {
                 let request = queues.get_mut(requester).expect("a round consists of requests");
                 let (operation, recipient) =

@@ -59,8 +59,7 @@ impl Terms {
     /// Whether every group that `routes_version` shows as retired had lost its slots before `since`. A quarter of
     /// the time covers the drift of both clocks.
     fn is_after_hand_overs(&self, since: Mono) -> bool {
-        let is_recent = self.now < since.plus_millis(self.linger_ms / 4 * 3);
-        (is_recent || planted::is("retirement-clears-all-doubt")) && !planted::is("retirement-leaves-doubt")
+        self.now < since.plus_millis(self.linger_ms / 4 * 3)
     }
 
     /// When to retry a request from `since` that fails now.

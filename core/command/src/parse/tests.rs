@@ -377,7 +377,11 @@ fn every_row_of_the_table_has_a_parser_of_its_kind() {
                 | Action::BlockingJob(_)
                 | Action::PubSub(_)
                 | Action::Cluster(_)
-                | Action::Debug | Action::Sentinel | Action::Module | Action::SharedUsers | Action::Order
+                | Action::Debug
+                | Action::Sentinel
+                | Action::Module
+                | Action::SharedUsers
+                | Action::Order
                 | Action::Reads(_)
                 | Action::Snapshot(_)
                 | Action::Resources

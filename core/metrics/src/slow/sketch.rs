@@ -110,20 +110,16 @@ pub fn finish(draft: &[u8]) -> Vec<u8> {
     sketch
 }
 
-fn hidden(command: CommandId) -> Option<Secrets> {
-    secrets(command).filter(|_| !planted::is("secrets-in-sketches"))
-}
-
 /// An argument of a request as it may be shown.
 pub fn shown<'a>(command: CommandId, request: &Request<'_>, index: usize, argument: &'a [u8]) -> &'a [u8] {
-    let hidden = hidden(command).is_some_and(|secrets| secrets.hides(request, index));
+    let hidden = secrets(command).is_some_and(|secrets| secrets.hides(request, index));
     if hidden { REDACTED } else { argument }
 }
 
 /// Hands the sketch of a request to `put`, piece by piece. Answers how many bytes it has.
 #[inline]
 pub fn write(command: CommandId, request: &Request<'_>, mut put: impl FnMut(&[u8])) -> usize {
-    let secrets = hidden(command);
+    let secrets = secrets(command);
     let count = request.len();
     put(&(count as u32).to_le_bytes());
     let mut written = 4;

@@ -49,11 +49,7 @@ impl Record {
     /// An independent copy has no record, because the volumes still belong to its original.
     pub fn load(data_dir: &Path) -> Result<Option<Self>, String> {
         let is_copy = fs::symlink_metadata(data_dir.join(WITNESS)).is_ok_and(|it| it.is_file());
-        if is_copy && !pinion_io::planted::is("copy-takes-volumes") {
-            Ok(None)
-        } else {
-            load(&data_dir.join(RECORD))
-        }
+        if is_copy { Ok(None) } else { load(&data_dir.join(RECORD)) }
     }
 
     /// Whether a data directory has volumes, even if its record is lost.

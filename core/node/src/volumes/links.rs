@@ -162,9 +162,7 @@ fn is_skipped(name: &OsStr) -> bool {
 }
 
 fn join(first: &Path, other: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(first)?.ino() == fs::symlink_metadata(other)?.ino()
-        || pinion_io::planted::is("separated-links-stay")
-    {
+    if fs::symlink_metadata(first)?.ino() == fs::symlink_metadata(other)?.ino() {
         return Ok(());
     }
     replace(other, |replacement| fs::hard_link(first, replacement))

@@ -125,7 +125,7 @@ impl Identity {
             let (path, store) = roots("tls-ca-cert-file", files.ca.as_ref(), read)?;
             let refuse_ca = |reason: String| refuse("tls-ca-cert-file", path, reason);
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(store), provider);
-            let lenient = files.auth == ClientAuth::Optional || planted::is("client-certificate-not-asked");
+            let lenient = files.auth == ClientAuth::Optional;
             let verifier = if lenient { verifier.allow_unauthenticated() } else { verifier };
             builder.with_client_cert_verifier(verifier.build().map_err(|error| refuse_ca(error.to_string()))?)
         };

@@ -44,7 +44,7 @@ pub enum RingError {
 impl RingError {
     /// Tells what a failed set-up means.
     pub fn from_setup(error: io::Error) -> Self {
-        match error.raw_os_error().filter(|_| !planted::is("error-without-remedy")) {
+        match error.raw_os_error() {
             Some(libc::EINVAL) => Self::TooOld,
             Some(libc::ENOSYS) => Self::Missing,
             Some(libc::EPERM | libc::EACCES) => Self::Forbidden,

@@ -70,7 +70,7 @@ impl ListenError {
 
     fn new(address: SocketAddr, errno: rustix::io::Errno) -> Self {
         match errno {
-            rustix::io::Errno::ADDRINUSE if !planted::is("error-without-remedy") => Self::Busy { address },
+            rustix::io::Errno::ADDRINUSE => Self::Busy { address },
             rustix::io::Errno::ADDRNOTAVAIL => Self::NotOurs { address },
             rustix::io::Errno::ACCESS | rustix::io::Errno::PERM => Self::Forbidden { address },
             other => Self::Other { address, cause: other.into() },

@@ -333,7 +333,7 @@ impl Connection {
             && self.halt.is_none()
             && self.ring.len() < pending_max(crowded)
             && !self.awaits_first()
-            && (self.expected_bytes() < self.unsent_max(crowded) || planted::is("replies-never-pause"))
+            && self.expected_bytes() < self.unsent_max(crowded)
     }
 
     /// Whether a connection that was stopped at a bound is far enough below it.

@@ -357,9 +357,6 @@ impl Connections {
     /// whole line, if it can repeat the reads whose replies do not fit.
     #[cold]
     fn release_long_line(&mut self) {
-        if planted::is("stuck-reads-block-others") {
-            return;
-        }
         self.router.forget_all_awaited();
         if self.router.flights.retries().is_some_and(|retries| retries.can_rerun_reads()) {
             self.intake.released = self.intake.long_line.len();

@@ -393,9 +393,7 @@ impl Sender<'_> {
             }
             // A recall is repeated, because a full link drops it.
             (Some(sent), Some(_)) if may_send => {
-                if !planted::is("blocked-client-not-recalled") {
-                    self.exchange.recall(sent);
-                }
+                self.exchange.recall(sent);
                 client.quiet_until = now.plus_millis(RESEND_MILLIS);
             }
             (None, _) if may_send => {

@@ -111,13 +111,12 @@ impl Portion {
     /// Whether nothing more is taken in but long replies, when this was made.
     #[inline]
     pub fn is_full(&self, made: Made) -> bool {
-        (self.commands >= COMMANDS_MAX || made.short >= REPLY_BYTES_MAX) && !planted::is("turn-without-bound")
+        (self.commands >= COMMANDS_MAX || made.short >= REPLY_BYTES_MAX)
     }
 
     /// Whether no more long replies are asked for, when this was made and so many bytes are awaited.
     #[inline]
     pub fn is_full_of_long(&self, made: Made, awaited_bytes: usize) -> bool {
         (self.commands >= COMMANDS_MAX || made.long + awaited_bytes >= LONG_REPLY_BYTES_MAX)
-            && !planted::is("turn-without-bound")
     }
 }

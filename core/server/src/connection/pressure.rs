@@ -76,10 +76,8 @@ impl Connections {
     fn disconnect_slowest(&mut self, outbox: &mut Outbox) {
         let now = self.now.mono;
         let is_idle = |conn: &Connection| may_probe(conn, now) && is_long_ago(conn.taken_at, now);
-        let is_behind = |conn: &Connection| {
-            conn.arrears.is_some_and(|arrears| is_long_ago(arrears.since, now))
-                && !planted::is("slow-reader-spared")
-        };
+        let is_behind =
+            |conn: &Connection| conn.arrears.is_some_and(|arrears| is_long_ago(arrears.since, now));
         let suspects = self
             .router
             .conns

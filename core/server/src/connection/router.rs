@@ -395,7 +395,8 @@ impl ReplyRouter {
             }
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. } | Waiter::Chunk { .. }
+            | Waiter::Probe { .. }
+            | Waiter::Chunk { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded
@@ -436,7 +437,8 @@ impl ReplyRouter {
             }
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. } | Waiter::Chunk { .. }
+            | Waiter::Probe { .. }
+            | Waiter::Chunk { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded

@@ -7,9 +7,6 @@ use pinion_runtime::{ConnId, Outbox};
 use super::Connections;
 use super::conn::Phase;
 
-/// Within such spans of time a planted delay holds replies back, three in a row.
-const HELD_BACK_NANOS: u64 = 4_000_000;
-
 impl Connections {
     /// Settles every connection to which something happened. Answers whether input waits that could be parsed at once.
     pub fn settle(&mut self, rules: &ClientRules, outbox: &mut Outbox) -> bool {
@@ -40,14 +37,6 @@ impl Connections {
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         connection.listed = false;
-        if !connection.out.is_empty() && planted::is("reply-held-back") {
-            // Its stages have ended, and it is sent within every fourth span of time only.
-            let span = self.now.mono.0 / HELD_BACK_NANOS;
-            if span % 4 < 3 {
-                outbox.wake_at(Mono((span + 3 - span % 4) * HELD_BACK_NANOS));
-                return self.router.list(conn);
-            }
-        }
         let mut withheld = None;
         if connection.order.is_active()
             && let Some(until) = connection.end_pipeline(self.now.mono)

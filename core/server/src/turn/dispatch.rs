@@ -447,10 +447,10 @@ impl Core {
             Action::BetweenDatabases(between) => {
                 return self.between_databases(conn, command, &between, request);
             }
-Action::Sentinel => self.admin().sentinel(conn, &request),
-Action::Module => self.connections.answer(conn, |encoder| answer_module(&request, encoder)),
-Action::SharedUsers => self.admin().users_command(conn, command, &request),
-Action::Order => self.choose_order(conn, &request),
+            Action::Sentinel => self.admin().sentinel(conn, &request),
+            Action::Module => self.connections.answer(conn, |encoder| answer_module(&request, encoder)),
+            Action::SharedUsers => self.admin().users_command(conn, command, &request),
+            Action::Order => self.choose_order(conn, &request),
             Action::Debug => self.admin().debug(conn, command, request),
             Action::Cluster(ask) => self.admin().cluster(conn, command, ask, request),
             Action::Acl(ask) => self.admin().acl(conn, command, ask, request),

@@ -82,7 +82,7 @@ pub(super) const fn is_private(action: &Action<'_>) -> bool {
 fn copies(command: CommandId) -> bool {
     let name = command.spec().name;
     let others = ["copy", "rename", "renamenx", "move", "sort", "bitop", "georadius", "georadiusbymember"];
-    (name.ends_with("store") || others.contains(&name)) && !planted::is("copying-block-batched")
+    (name.ends_with("store") || others.contains(&name))
 }
 
 /// Whether [`Core::batch`] takes an action.
@@ -131,7 +131,6 @@ fn request_bytes(request: &Request<'_>) -> usize {
 fn written_bytes(command: CommandId, request: &Request<'_>) -> usize {
     let count = || str::from_utf8(request.get(request.len() - 1)?).ok()?.parse::<u32>().ok();
     let rows = match command.spec().name {
-        _ if planted::is("long-request-batched") => return 0,
         "bitop" => return usize::MAX,
         "restore" => return request_bytes(request) * PAYLOAD_GROWTH,
         name if request.len() > 2 && name.contains("pop") => count().unwrap_or(1) as usize,

@@ -49,7 +49,11 @@ pub(super) fn access_of(action: &Action<'_>) -> Access {
         Action::Transaction(TransactionAsk::Multi | TransactionAsk::Discard | TransactionAsk::Unwatch)
         | Action::Local(_)
         | Action::PubSub(_)
-        | Action::Debug | Action::Sentinel | Action::Module | Action::SharedUsers | Action::Order
+        | Action::Debug
+        | Action::Sentinel
+        | Action::Module
+        | Action::SharedUsers
+        | Action::Order
         | Action::Cluster(_)
         | Action::Acl(_)
         | Action::Clients(_)

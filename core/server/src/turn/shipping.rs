@@ -59,7 +59,7 @@ impl Core {
         request: &Request<'_>,
     ) -> Option<CoreId> {
         let connection = self.connections.router.conns.get(conn).filter(|_| self.settings.cores > 1)?;
-        if !connection.ring.is_empty() && !planted::is("shipped-script-overtakes") {
+        if !connection.ring.is_empty() {
             return connection.fence.as_ref()?.shipped.map(|(core, _)| core);
         }
         let core_ports = self.settings.cluster.as_ref().map_or(&[][..], |it| &it.core_ports);
@@ -123,7 +123,7 @@ impl Core {
             (OwnedRequest::from_parts(bytes, &ends), ReplyTo { core: from, slot: flight, index: 0 });
         self.connections.router.begin_foreign(from, flight);
         // The later scripts of a pipeline have their own limit.
-        if (is_first || planted::is("shipped-pipeline-refused")) && self.coordinator.is_full() {
+        if is_first && self.coordinator.is_full() {
             self.coordinator.stop_pipeline((from, ConnId { slot, generation }));
             return self.connections.router.reply(to, Reply::Error(ReplyError::Overloaded));
         }

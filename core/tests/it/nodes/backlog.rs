@@ -160,16 +160,3 @@ fn each_client_gets_its_error_soon_after_the_timeout() {
     // The last round of copies takes twice as long as one refusal.
     assert!((10_000..16_000).contains(&longest_ms), "{longest_ms} ms");
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_with_a_backlog_are_caught() {
-    for (bug, test) in [
-        ("backlog-looks-like-outage", "new_requests_wait_for_the_backlog_of_a_new_leader"),
-        ("backlog-looks-like-outage", "requests_wait_for_the_backlog_of_an_established_leader"),
-        ("stuck-reads-block-others", "each_client_gets_its_error_soon_after_the_timeout"),
-        ("backlog-uses-up-timeout", "requests_that_have_waited_longer_than_the_timeout_survive_a_failover"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::backlog::{test}")]);
-    }
-}

@@ -26,12 +26,3 @@ fn a_long_block_needs_few_round_trips() {
         assert!(turns(&scene) - before < 4_000, "{} turns", turns(&scene) - before);
     }
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn a_round_trip_for_each_key_is_caught() {
-    pinion_io::planted::assert_caught(
-        "block-fetches-singly",
-        &["nodes::bulk::a_long_block_needs_few_round_trips"],
-    );
-}

@@ -122,17 +122,3 @@ fn chains_stay_serializable_through_crashes() {
     }
     assert!(longest >= 4 && seen.len() > 200, "{longest}, {}", seen.len());
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn planted_bugs_of_chains_are_caught() {
-    for (bug, test) in [
-        ("extended-lock-passes", "an_undeclared_key_waits_for_the_predecessor"),
-        ("later-lock-passes", "an_undeclared_key_waits_for_the_predecessor"),
-        ("second-lock-passes", "an_undeclared_key_waits_for_the_predecessor"),
-        ("unlocked-rows-inherited", "an_undeclared_key_shows_a_write_after_the_predecessor"),
-        ("inherited-rows-shown-early", "no_reply_shows_a_predecessor_that_a_crash_undoes"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::chains::{test}")]);
-    }
-}

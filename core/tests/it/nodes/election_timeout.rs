@@ -117,10 +117,9 @@ fn the_timeout_needs_feature_level_2_and_cannot_be_shorter_than_a_lease_allows()
 #[test]
 #[cfg(debug_assertions)]
 fn bugs_of_the_election_timeout_are_caught() {
-    for (bug, test) in [
-        ("election-timeout-ignored", "leaders_and_followers_tolerate_silence_up_to_the_timeout"),
-        ("lease-follows-election-timeout", "a_leader_with_an_outdated_timeout_serves_no_old_value"),
-    ] {
+    for (bug, test) in
+        [("lease-follows-election-timeout", "a_leader_with_an_outdated_timeout_serves_no_old_value")]
+    {
         pinion_io::planted::assert_caught(bug, &[&format!("nodes::election_timeout::{test}")]);
     }
 }

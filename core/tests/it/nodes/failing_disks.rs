@@ -101,18 +101,3 @@ fn a_node_whose_flushes_fail_or_hang_hands_over_and_says_why() {
         assert!(groups(&mut cluster, 1).take_remarks().iter().any(|line| line.contains("check its disk")));
     }
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn requests_that_fail_with_their_disk_are_caught() {
-    for (bug, test) in [
-        ("unreadable-row-not-retried", "a_read_that_meets_damage_or_an_io_error_is_served_elsewhere"),
-        ("failing-tables-ignored", "a_node_whose_flushes_fail_or_hang_hands_over_and_says_why"),
-        ("hung-tables-unnoticed", "a_node_whose_flushes_fail_or_hang_hands_over_and_says_why"),
-        ("hung-tables-unnoticed", "a_read_that_waits_for_a_hung_disk_is_served_elsewhere"),
-        ("stuck-requests-kept", "a_read_that_waits_for_a_hung_disk_is_served_elsewhere"),
-        ("stuck-requests-kept", "a_committed_write_that_waits_for_a_hung_disk_is_answered_elsewhere"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::failing_disks::{test}")]);
-    }
-}

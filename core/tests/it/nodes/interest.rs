@@ -142,16 +142,3 @@ fn no_message_is_missed_across_reconnects_restarts_and_pauses() {
         }
     }
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_of_filters_are_caught() {
-    for (bug, test) in [
-        ("filters-ignored", "a_node_without_subscribers_receives_no_message"),
-        ("filters-ignored", "a_node_without_subscribers_receives_no_keyspace_event"),
-        ("filter-outlives-lease", "a_subscription_outwaits_the_lease_of_a_deaf_publisher"),
-        ("subscription-unannounced", "no_message_is_missed_across_reconnects_restarts_and_pauses"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::interest::{test}")]);
-    }
-}

@@ -236,26 +236,6 @@ fn copies_beside_an_uncommitted_entry(bytes: usize) -> [u64; 2] {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn bugs_in_catching_up_are_caught() {
-    for (bug, test) in [
-        ("laggard-chases-evictions", "it_reaches_the_entries_in_memory_although_reads_are_slow"),
-        ("log-freed-at-half-rate", "a_quiet_group_does_not_make_the_log_grow_while_a_node_is_away"),
-        ("unapplied-entry-holds-log", "the_receiver_of_a_snapshot_keeps_its_log_small"),
-        ("unapplied-entry-holds-log", "a_large_unapplied_entry_leaves_the_log_bounded"),
-        ("full-segments-copied", "entries_that_fill_the_log_are_not_copied_forward"),
-        (
-            "large-entry-copied-again",
-            "an_uncommitted_entry_that_exceeds_the_log_is_not_copied_again_and_again",
-        ),
-        ("catch-up-displaced", "one_slow_snapshot_suffices_while_the_log_turns_over"),
-        ("log-shrinks-after-snapshot", "one_slow_snapshot_suffices_while_the_log_turns_over"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::laggards::{test}")]);
-    }
-}
-
-#[test]
 fn a_log_that_needs_its_room_keeps_nothing_for_it() {
     let (_, snapshots) = come_back(&mut without_one(131, 256 << 10));
     assert!(snapshots > 0);

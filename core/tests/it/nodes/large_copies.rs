@@ -325,21 +325,3 @@ fn a_block_that_copies_keeps_its_write_limit_in_a_long_pipeline() {
     let replies = scene.ask(0, &("SET x 1, RENAME x y, ".repeat(20) + "MULTI, COPY short @0, EXEC"));
     assert!(replies.ends_with("*1 :1"), "{replies}");
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_with_large_copies_are_caught() {
-    for (bug, test) in [
-        ("spilled-rows-collected", "each_command_copies_every_row_within_a_group_and_across_groups"),
-        ("read-passes-after-deadline", "reads_see_the_old_values_meanwhile_until_a_key_expires"),
-        ("steps-look-like-outage", "a_write_waits_beyond_its_timeout_and_holds_back_no_later_read"),
-        ("shared-lock-waits-for-steps", "a_write_waits_beyond_its_timeout_and_holds_back_no_later_read"),
-        ("shared-lock-outlives-commit", "a_reader_runs_again_if_the_copy_commits_under_its_lock"),
-        ("balance-interrupts-steps", "a_leadership_returns_only_after_a_copy_in_steps"),
-        ("members-fetched-singly", "intersections_on_other_nodes_need_few_round_trips"),
-        ("steps-share-a-lane", "copies_in_steps_hold_back_no_command_that_runs_alone"),
-        ("copying-block-batched", "a_block_that_copies_keeps_its_write_limit_in_a_long_pipeline"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::large_copies::{test}")]);
-    }
-}

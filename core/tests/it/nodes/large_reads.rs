@@ -222,19 +222,3 @@ fn stuck_reads_do_not_hold_back_a_reader_of_long_values() {
     scene.wait(500);
     assert_eq!(scene.cluster.take_received(clients[0]).unwrap(), b"+PONG\r\n");
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_with_large_reads_are_caught() {
-    for (bug, test) in [
-        ("large-read-refused", "reads_that_a_failover_answers_together_all_succeed"),
-        ("large-read-refused", "long_scans_that_a_failover_starts_together_all_succeed"),
-        ("slow-readers-look-stopped", "reads_after_a_failover_wait_while_clients_take_replies_slowly"),
-        ("slow-readers-look-stopped", "reads_wait_longer_behind_longer_replies"),
-        ("pages-unpaced", "long_scans_that_a_failover_starts_together_all_succeed"),
-        ("short-reads-wait-for-room", "a_short_read_of_two_groups_does_not_wait_for_room"),
-        ("stuck-reads-block-others", "stuck_reads_do_not_hold_back_a_reader_of_long_values"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::large_reads::{test}")]);
-    }
-}

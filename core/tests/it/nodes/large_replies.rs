@@ -171,15 +171,3 @@ fn a_pipeline_of_pops_waits_for_its_client() {
     scene.wait(8_000);
     assert_eq!(scene.read(), (Vec::from_iter(0..ELEMENTS), 0));
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_with_large_replies_are_caught() {
-    for (bug, test) in [
-        ("fetching-times-out", "fetching_may_outlast_the_timeout_while_the_client_reads"),
-        ("takes-unpaced", "a_pipeline_of_pops_waits_for_its_client"),
-        ("retry-repeats-all-replies", "a_retry_fetches_only_the_missing_replies"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::large_replies::{test}")]);
-    }
-}

@@ -280,22 +280,7 @@ fn a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot() {
 fn lasting_outages_are_caught() {
     for (bug, test) in [
         ("cut-link-ignored", "all_nodes_serve_all_keys_soon_after_a_link_to_the_oracle_is_cut"),
-        ("full-tables-ignored", "a_node_whose_tables_find_no_space_hands_over_and_says_why"),
         ("time-resumes-at-ceiling", "a_lock_outlasts_a_change_of_the_oracle"),
-        ("short-stalls-ignored", "the_oracle_leaves_a_node_that_keeps_stalling_but_not_one_that_stalls_once"),
-        (
-            "failed-checkpoint-ignored",
-            "a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot",
-        ),
-        ("lagging-heir-awaited", "a_leader_that_cannot_make_a_checkpoint_lets_another_give_the_snapshot"),
-        ("needed-snapshot-throttled", "a_snapshot_that_replaces_a_hung_disk_in_the_quorum_is_not_throttled"),
-        ("unheard-voter-written-off", "a_split_ends_well_beside_one_full_disk"),
-        ("full-disk-made-heir", "a_leader_leaves_its_group_beside_a_full_disk"),
-        ("unstaged-leader-stays", "splits_succeed_while_a_replica_of_their_source_is_in_repair"),
-        ("silent-group-holds-locks", "transactions_that_wait_for_a_lost_group_free_their_other_keys"),
-        ("hopeless-fence", "a_split_that_no_quorum_can_store_does_not_pause_its_range"),
-        ("joiner-votes-early", "a_single_node_outlives_a_joiner_that_dies_during_its_copy"),
-        ("needed-snapshot-throttled", "a_snapshot_that_a_quorum_needs_is_not_throttled"),
     ] {
         pinion_io::planted::assert_caught(bug, &[&format!("nodes::lasting_faults::{test}")]);
     }

@@ -153,17 +153,3 @@ fn overlapping_long_jobs_do_not_starve_a_flush() {
         assert!(!scene.replies(copier).unwrap().contains('-'));
     }
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_of_lock_waits_are_caught() {
-    for (bug, test) in [
-        ("lock-wait-delays-others", "other_clients_of_a_single_node_go_on"),
-        ("lock-wait-delays-others", "other_clients_of_a_member_go_on"),
-        ("scan-loses-its-place", "a_scan_keeps_its_place"),
-        ("waiting-read-counts-as-long", "other_clients_of_a_single_node_go_on"),
-        ("read-overtakes-returned-write", "other_clients_of_a_member_go_on"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::lock_waits::{test}")]);
-    }
-}

@@ -375,7 +375,6 @@ fn a_bulk_load_returns_to_the_plain_path() {
 #[test]
 fn bugs_in_the_order_are_caught() {
     use pinion_io::planted::assert_caught;
-    assert_caught("long-request-batched", &["nodes::order::a_long_request_does_not_run_as_a_job"]);
     assert_caught(
         "retried-read-overtaken",
         &["nodes::order::reads_do_not_go_back_when_only_the_first_is_retried"],

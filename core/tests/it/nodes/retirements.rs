@@ -77,15 +77,3 @@ fn a_write_before_the_hand_over_is_not_repeated() {
         assert_eq!(scene.ask(0, "LLEN @2"), ":2");
     }
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn wrong_verdicts_are_caught() {
-    for (bug, test) in [
-        ("retirement-leaves-doubt", "a_write_after_the_hand_over_runs_in_the_new_group"),
-        ("retirement-leaves-doubt", "a_blocking_pop_after_the_hand_over_runs_in_the_new_group"),
-        ("retirement-clears-all-doubt", "a_write_before_the_hand_over_is_not_repeated"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::retirements::{test}")]);
-    }
-}

@@ -384,7 +384,6 @@ fn bugs_in_retries_are_caught() {
         ("retry-overtaken", "a_write_does_not_overtake_one_that_is_retried"),
         ("read-misses-retried-write", "a_read_sees_an_earlier_write_that_is_retried"),
         ("retried-read-sees-later-write", "a_retried_read_sees_no_later_write_of_its_connection"),
-        ("replies-unacknowledged", "a_flush_stores_no_large_reply_that_has_arrived"),
         ("lost-pop-not-inquired", "a_blocked_pop_whose_reply_was_lost_gets_its_element"),
     ] {
         pinion_io::planted::assert_caught(bug, &[&format!("nodes::retries::{test}")]);

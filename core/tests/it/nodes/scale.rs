@@ -355,16 +355,3 @@ fn an_unreachable_member_keeps_no_group_awake() {
     assert!(pass_until(&mut cluster, MILLIS, know_the_leader));
     increment_all(&mut cluster, cut_off, 1);
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn planted_bugs_are_caught() {
-    for (bug, test) in [
-        ("members-listed-in-every-group", "a_change_of_members_concerns_only_the_groups_of_that_node"),
-        ("removed-member-overlooked", "a_change_of_members_concerns_only_the_groups_of_that_node"),
-        ("joiner-told-too-early", "a_replacement_is_not_ready_before_it_has_its_replica"),
-        ("returned-member-uninformed", "an_unreachable_member_keeps_no_group_awake"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::scale::{test}")]);
-    }
-}

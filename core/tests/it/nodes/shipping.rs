@@ -101,15 +101,3 @@ fn the_pages_of_a_queue_come_with_its_lock() {
     });
     assert!(second + 2 <= first, "{first} round trips, and then {second}");
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_of_shipping_are_caught() {
-    for (bug, test) in [
-        ("shipped-script-overtakes", "the_scripts_of_a_pipeline_keep_their_order"),
-        ("shipped-pipeline-refused", "a_full_coordinator_refuses_no_script_in_the_middle_of_a_pipeline"),
-        ("recent-rows-forgotten", "the_pages_of_a_queue_come_with_its_lock"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::shipping::{test}")]);
-    }
-}

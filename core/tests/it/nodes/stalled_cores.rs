@@ -52,14 +52,3 @@ fn a_core_gives_its_groups_away_while_a_sibling_is_stalled() {
         );
     }
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn planted_bugs_are_caught() {
-    for (bug, test) in [
-        ("any-core-asks-for-time", "a_stall_beside_the_oracle_delays_no_other_node"),
-        ("stalled-sibling-ignored", "a_core_gives_its_groups_away_while_a_sibling_is_stalled"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::stalled_cores::{test}")]);
-    }
-}

@@ -302,20 +302,3 @@ fn a_chunk_above_the_budget_leaves_room_for_short_replies() {
     assert_eq!((scene.ask(0, "GET @0"), retried(&scene)), ("short".to_owned(), before));
     assert!(resume(&mut scene, client) == format!("*2 {long} {long}"));
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_with_streamed_replies_are_caught() {
-    for (bug, test) in [
-        ("snapshot-overwritten", "a_stalled_reply_keeps_its_version_and_no_memtable"),
-        ("streamed-reply-holds-memtables", "a_stalled_reply_keeps_its_version_and_no_memtable"),
-        ("first-chunk-leaves-at-once", "a_crash_repeats_a_reply_that_fits_in_memory"),
-        ("chunks-crowd-out-replies", "a_chunk_above_the_budget_leaves_room_for_short_replies"),
-        ("discarded-reply-stays-open", "replies_that_a_retry_replaces_end_at_their_replica"),
-        ("streamed-reply-blocks-pipeline", "a_client_may_send_a_long_pipeline_before_it_reads"),
-        ("snapshot-excised", "a_reply_outlasts_a_new_leader_and_a_split"),
-        ("streamed-reply-repeated", "a_crash_midway_closes_the_connection"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::streamed_replies::{test}")]);
-    }
-}

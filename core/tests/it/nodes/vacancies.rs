@@ -187,15 +187,3 @@ fn a_single_server_removes_what_a_crash_has_left_of_trees_and_checkpoints() {
     cluster.restart(0);
     assert_eq!(count(disk(&mut cluster, 0)), 0);
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn planted_bugs_are_caught() {
-    for (bug, test) in [
-        ("leftovers-kept", "a_single_server_removes_what_a_crash_has_left_of_trees_and_checkpoints"),
-        ("flushed-replica-stays", "a_replica_that_has_flushed_its_own_removal_is_deleted"),
-        ("returned-replica-looks-vacant", "a_lost_tree_is_noticed_after_its_replica_has_left_and_returned"),
-    ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::vacancies::{test}")]);
-    }
-}

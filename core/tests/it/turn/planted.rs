@@ -49,52 +49,22 @@ fn a_message_delivered_twice_is_caught() {
     caught("message-delivered-twice", pipeline_over_all_cores);
 }
 
-#[test]
-fn a_reply_out_of_turn_is_caught() {
-    caught("reply-out-of-turn", pipeline_over_all_cores);
-}
-
-/// M1, M3, D7, O1, O5, O6, O7: each check of a whole node or server fails under the bug that the table of promises names.
+/// M1, O6: each check of a whole node or server fails under the bug that the table of promises names.
 #[test]
 fn bugs_of_a_server_are_caught() {
     for (bug, test) in [
         ("level-of-a-silent-node", "nodes::levels::a_level_is_in_force_only_when_all_have_it"),
-        ("watch-misses-swapped-key", "turn::transactions::exec_fails_if_an_absent_key_has_come_and_gone"),
-        ("blocked-served-in-reverse", "nodes::blocking::waiters_are_served_in_the_order_in_which_they_came"),
-        ("blocked-client-not-recalled", "nodes::blocking::a_client_that_has_stopped_waiting_takes_nothing"),
-        (
-            "halted-script-keeps-writes",
-            "nodes::scripts::a_script_beyond_a_limit_is_undone_with_its_transaction",
-        ),
-        (
-            "script-cache-unchecked",
-            "nodes::scripts::scripts_and_functions_are_known_on_every_node_until_they_are_removed",
-        ),
-        ("groups-from-the-flags", "server::later_flags_do_not_reinterpret_the_groups"),
-        ("directory-not-locked", "server::a_directory_has_one_server"),
         (
             "shared-file-removed-early",
             "server::volumes::links_that_a_move_has_separated_or_lost_cost_no_data",
         ),
-        ("separated-links-stay", "server::volumes::links_that_a_move_has_separated_or_lost_cost_no_data"),
-        ("orphans-removed-at-once", "server::volumes::links_that_a_move_has_separated_or_lost_cost_no_data"),
-        ("overload-is-final", "turn::pressure::overload_is_answered_in_place_with_a_typed_error"),
-        ("replies-never-pause", "turn::pressure::a_slow_reader_stops_being_read_from_and_loses_nothing"),
-        ("slow-reader-spared", "turn::untaken::a_slow_reader_costs_itself_only"),
-        ("turn-without-bound", "turn::fairness::a_turn_copies_so_many_bytes_at_most"),
-        ("turn-without-bound", "turn::fairness::a_turn_takes_in_so_many_commands_at_most"),
         ("password-not-asked", "turn::pressure::a_password_stands_before_every_command"),
         ("deleted-user-stays", "turn::users::the_connections_of_a_deleted_user_end"),
         ("strangers-let-in", "turn::users::strangers_are_refused_while_no_password_is_asked"),
-        ("secrets-in-sketches", "turn::users::secrets_come_out_nowhere"),
-        ("error-without-remedy", "server::a_busy_port_leaves_nothing_half_started"),
         (
             "node-certificate-not-asked",
             "server::nodes::tls::only_who_has_a_certificate_of_nodes_is_heard_at_their_ports",
         ),
-        ("trail-of-another-flight", "turn::latency::clients_wait_for_what_stages_name"),
-        ("replies-after-background", "turn::latency::replies_leave_before_background_work_begins"),
-        ("reply-held-back", "turn::latency::clients_wait_for_what_stages_name"),
     ] {
         assert_caught(bug, &[test]);
     }

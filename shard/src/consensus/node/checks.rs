@@ -147,7 +147,6 @@ fn check_append(raw: &RawNode<EntryCache>, message: &Message) -> Result<(), Misu
         .iter()
         .map(|entry| (entry.index, entry.term))
         .chain([(message.index, message.log_term)]);
-    let is_ignored = message.index < log.committed && pinion_io::planted::is("committed-entries-unchecked");
     // A member that has forgotten its vote lets two leaders share a term, so equal terms prove nothing.
     let has_other_data = |sent: &Entry| {
         raw.store()
@@ -156,5 +155,5 @@ fn check_append(raw: &RawNode<EntryCache>, message: &Message) -> Result<(), Misu
     };
     let mut committed = message.entries.iter().take_while(|entry| entry.index <= log.committed);
     let contradicts = points.any(differs) || committed.any(has_other_data);
-    if contradicts && !is_ignored { Err(Misuse::Committed) } else { Ok(()) }
+    if contradicts { Err(Misuse::Committed) } else { Ok(()) }
 }

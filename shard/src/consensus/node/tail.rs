@@ -81,8 +81,7 @@ impl Node {
         let end = own.index.0.min(index.0 + FRAME_ENTRIES_MAX as u64) + 1;
         let (bytes_max, context) = (self.raw.raft.max_msg_size, GetEntriesContext::empty(false));
         let Ok(entries) = self.raw.store().entries(index.0 + 1, end, bytes_max, context) else {
-            self.unserved =
-                (!planted::is("evicted-tail-withheld")).then(|| Box::new((request, index.next())));
+            self.unserved = Some(Box::new((request, index.next())));
             return;
         };
         if let Some(refusal) = self.raw.raft.msgs.get_mut(before).filter(|answer| is_refusal(answer)) {
@@ -104,7 +103,7 @@ impl Node {
             reject_hint: shared.0,
             ..Message::default()
         };
-        raft.msgs.extend((!planted::is("shared-tail-repeated")).then_some(request));
+        raft.msgs.push(request);
     }
 
     /// Appends as much of a tail as the rules of the module page allow.
@@ -121,7 +120,7 @@ impl Node {
         let shared =
             tail.entries.drain(..known).next_back().map_or(tail.behind.index, |entry| LogIndex(entry.index));
         let replaces = shared < self.last().index;
-        let may_replace = tail.last_term > self.last().term && !planted::is("diverged-tail-ignored");
+        let may_replace = tail.last_term > self.last().term;
         if shared < self.committed() || (replaces && !may_replace) {
             return;
         }
@@ -148,7 +147,7 @@ impl Node {
             // The next pre-vote fetches more entries, or wins. A silent replica may have confirmed a lease.
             let may_campaign =
                 self.is_voter() && !self.is_only_voter() && !self.abstains && !self.is_silent();
-            if may_campaign && !planted::is("tail-awaits-timeout") {
+            if may_campaign {
                 self.campaign();
             }
         }

@@ -17,7 +17,7 @@ impl Claim {
         self.heir.is_some()
             && self.heir == later.owner
             && !matches!(later.keys, KeySet::All)
-            && matches!(later.stage, Stage::Requested(request) if request.is_first || planted::is("second-lock-passes"))
+            && matches!(later.stage, Stage::Requested(request) if request.is_first)
     }
 }
 
@@ -43,7 +43,6 @@ impl Group {
             !claim.is_shared
                 && (claim.owner.is_some() || matches!(claim.stage, Stage::Held { .. }))
                 && claim.keys.overlaps(&KeySet::One(key.position().0))
-                && !planted::is("local-read-passes-lock")
         };
         self.machine.apply.state().owns(key.slot()) && !self.gate.claims.iter().any(blocks)
     }
@@ -69,7 +68,7 @@ impl Group {
         let key = KeySet::One(position);
         let is_claimed =
             self.gate.claims.iter().any(|claim| claim.owner != Some(*id) && claim.keys.overlaps(&key));
-        let is_free = (!is_claimed || planted::is("extended-lock-passes"))
+        let is_free = !is_claimed
             && self.waiting.is_empty()
             && self.machine.apply.state().owns(ScanPosition(position).slot())
             && self.may_read(moment.mono)
@@ -113,9 +112,7 @@ impl Group {
 
     /// Whether its next entry commits exactly when this core's log has it.
     pub fn commits_alone(&self) -> bool {
-        (self.node.is_only_voter() || planted::is("one-sync-with-replicas"))
-            && self.node.takes_changes()
-            && self.state.is_running()
+        self.node.is_only_voter() && self.node.takes_changes() && self.state.is_running()
     }
 
     /// Takes a record and tries to propose it. Returns its timestamp if that has succeeded.

@@ -240,7 +240,7 @@ impl Group {
         let lease_ms = lease_ms.min(LOCK_LEASE_MS_MAX);
         let request = Request { to, since: now, is_first, preempts: false, wants_timestamp, lease_ms, epoch };
         let keys = KeySet::of_positions(positions.map(|positions| positions.iter()));
-        if matches!(keys, KeySet::All) && !planted::is("fences-starve-flushes") {
+        if matches!(keys, KeySet::All) {
             self.gate.retried_until = now.plus_millis(2 * lease_ms);
         }
         let claim = Claim {
@@ -352,9 +352,7 @@ impl Group {
             None if has_planted_bug => {}
             None => return Err(ReplyError::TryAgain),
         }
-        if !planted::is("shared-lock-outlives-commit") {
-            self.gate.end_passing_locks(|writer| writer.owner == Some(*id));
-        }
+        self.gate.end_passing_locks(|writer| writer.owner == Some(*id));
         // What the transaction has found expired stays so.
         self.served_time_ms = self.served_time_ms.max(time_ms);
         Ok(())

@@ -22,7 +22,7 @@ pub(super) const OLD_LOCK_MS: u64 = 200;
 
 impl Claim {
     pub(super) fn has_all_keys(&self) -> bool {
-        matches!(self.keys, KeySet::All) && !planted::is("scan-loses-its-place")
+        matches!(self.keys, KeySet::All)
     }
 
     /// Refuses a lock request because of the old locks on these positions.
@@ -50,7 +50,6 @@ impl Group {
         if claim.is_patient
             || locks.clone().chain([&*claim]).any(Claim::has_all_keys)
             || self.machine.apply.state().level() < Level::LONG_MEMBERS
-            || planted::is("lock-wait-delays-others")
         {
             return false;
         }

@@ -32,7 +32,7 @@ impl Group {
     /// The locks of all transactions that may still commit rows of the published snapshot. `None` while this
     /// leader does not know the prepared ones.
     pub fn step_locks(&self) -> Option<StepLocks> {
-        let claims = self.gate.claims.iter().filter(|_| !planted::is("spilled-rows-collected"));
+        let claims = self.gate.claims.iter();
         let locks = claims.filter_map(|claim| Some((claim.spills_after?, claim)));
         let locks = locks.map(|(after, claim)| (claim.keys.clone(), after));
         self.gate.is_restored.then(|| StepLocks(locks.collect()))

@@ -32,7 +32,6 @@ impl Grants {
         (newest, committed_by): (u64, Mono),
         now: Mono,
     ) -> Self {
-        let committed_by = if planted::is("election-restarts-user-wait") { now } else { committed_by };
         let leases = [(0, committed_by), (newest, now)]
             .map(|(version, granted_by)| (version, granted_by.plus_millis(ACCOUNT_LEASE_MS)));
         let members = members.filter(|_| !planted::is("earlier-user-leases-forgotten"));

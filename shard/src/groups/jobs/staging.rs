@@ -96,7 +96,7 @@ impl Staging {
     pub(super) fn abler_leader(&self, group: &Group, job: u64) -> Option<ReplicaId> {
         let voters = &group.configuration.voters;
         let staged = || self.staged_followers(group, job).filter(|it| voters.contains(it));
-        let is_majority = staged().count() > voters.len() / 2 && !planted::is("unstaged-leader-stays");
+        let is_majority = staged().count() > voters.len() / 2;
         staged().find(|&it| is_majority && group.may_succeed(it))
     }
 

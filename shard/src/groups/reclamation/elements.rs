@@ -208,8 +208,7 @@ enum Use {
 impl Sweeper {
     /// Under load, a whole pass takes many seconds. It must not keep flushed memtables for that long (O1).
     fn is_done(&self, bytes: usize) -> bool {
-        bytes >= PAGE_BYTES_MAX
-            || self.view.pins_flushed_rows() && !pinion_io::planted::is("collector-pins-memtables")
+        bytes >= PAGE_BYTES_MAX || self.view.pins_flushed_rows()
     }
 
     async fn pass(self, mut from: Vec<u8>) -> Result<Pass, ReadError> {

@@ -62,8 +62,7 @@ impl Snapshots {
         let is_healthy = |voter: ReplicaId| {
             !env.peers.unreachable.contains(&voter.node()) && wants.iter().all(|want| want.by != voter)
         };
-        group.machine.has_fallback = group.configuration.others(group.node.replica()).any(is_healthy)
-            && !pinion_io::planted::is("unreadable-row-not-retried");
+        group.machine.has_fallback = group.configuration.others(group.node.replica()).any(is_healthy);
         if group.state.is_stopped() {
             if group.overheard.take_if(|(_, heard)| is_old(*heard)).is_some() {
                 env.mark(group);

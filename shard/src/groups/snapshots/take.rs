@@ -98,7 +98,6 @@ fn is_needed_for_quorum(group: &Group, env: &Env) -> bool {
     let mut others = group.configuration.others(group.node.replica());
     let is_voter_away = others.any(|voter| env.peers.unreachable.contains(&voter.node()));
     (env.now.mono < env.peers.hurries_until || (group.node.is_voter() && is_voter_away))
-        && !planted::is("needed-snapshot-throttled")
 }
 
 fn piece_bytes(env: &Env) -> u32 {

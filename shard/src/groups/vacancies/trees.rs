@@ -105,11 +105,8 @@ impl Groups {
     pub(in crate::groups) fn receive_in_vacancy(&mut self, mut said: Said) {
         use MessageType::{MsgAppend, MsgHeartbeat, MsgRequestPreVote, MsgRequestVote};
         let Said::Raft { group, ref mut message, .. } = said else { return };
-        let is_request = match message.get_msg_type() {
-            MsgAppend | MsgHeartbeat => true,
-            MsgRequestPreVote | MsgRequestVote => !planted::is("vacancy-never-votes"),
-            _ => false,
-        };
+        let is_request =
+            matches!(message.get_msg_type(), MsgAppend | MsgHeartbeat | MsgRequestPreVote | MsgRequestVote);
         if is_request && message.to == self.env.layout.replica().0 && self.vacancies.has(group) {
             drop(message.take_entries());
             self.vacancies.trees.work.entry(group).or_default().message = Some(Box::new(Frame(said)));
@@ -146,8 +143,7 @@ impl Groups {
         self.take_out(id, out);
         self.env.wal.append_first(id, last.index.next(), last.term);
         let after = self.env.wal.append_hard_state(id, HardState { term, vote: VACATED, commit: last.index });
-        self.vacancies
-            .insert(id, if planted::is("vacancy-forgets-log") { Remains::default() } else { remains });
+        self.vacancies.insert(id, remains);
         self.vacancies.take_notice(*notice);
         if let Sleep::Following(liveness) = sleep {
             self.vacancies.sleep(id, liveness);

@@ -19,7 +19,7 @@ impl Apply {
     pub(super) fn peek(&self, peek: &Peek<'_>, database: u8, at: Timestamp, time_ms: u64) -> Vec<u8> {
         let (state, since) = (self.state(), Timestamp(peek.since));
         let keyspace = state.databases.stored(Keyspace::of_database(database));
-        let is_reshaped = self.store.reshaped_at > since && !planted::is("peek-misses-flush");
+        let is_reshaped = self.store.reshaped_at > since;
         let (mut keys, mut locked) =
             ((0..).zip(peek.keys.iter().map(Key::new)), peek.locked.iter().peekable());
         let (mut out, mut window) =
@@ -41,7 +41,7 @@ impl Apply {
                 );
                 let see = |version, cell: Cell<'_>| {
                     let seen = match live(version, cell, floor, 0) {
-                        _ if version > since && !planted::is("peek-misses-write") => Seen::Changed,
+                        _ if version > since => Seen::Changed,
                         Ok(None) => Seen::Absent,
                         Ok(Some(row)) if peek.wants_values && row.is_divided() => Seen::NeedsLock,
                         Ok(Some(row)) => match Some(row.value)

@@ -164,7 +164,7 @@ impl ReorderBuffer {
 
     /// Whether a task has finished since the queue was last advanced.
     pub fn is_stirred(&self) -> bool {
-        !self.is_empty() && self.launcher.shared.stirred.get() && !planted::is("missed-wake-of-a-fetch")
+        !self.is_empty() && self.launcher.shared.stirred.get()
     }
 
     /// Whether the tree holds only some rows of the front command. It must not be sealed then.

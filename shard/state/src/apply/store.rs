@@ -377,8 +377,7 @@ impl Store {
     /// Moves some writes of an outcome to the tree. Returns true when none is left.
     pub fn write_some(&mut self, outcome: &mut Outcome, env: &Env) -> bool {
         // Reads between two slices need the old versions.
-        let may_overwrite = self.may_overwrite;
-        self.may_overwrite &= planted::is("overwritten-between-slices");
+        let may_overwrite = std::mem::take(&mut self.may_overwrite);
         let is_done = self.write_changes(outcome.changes(), env);
         self.may_overwrite = may_overwrite;
         is_done

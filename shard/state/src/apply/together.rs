@@ -37,9 +37,7 @@ impl Apply {
             for ((key, group), Prefetch { place, .. }) in keys.iter().zip(groups).zip(&window) {
                 let floor = group.state().marks().floor(place.database(), key.slot(), group.published());
                 let pass_on = |at, cell: Cell<'_>| match live(at, cell, floor, *times_ms.start()).ok()? {
-                    Some(row) if row.expired(*times_ms.end()) && !planted::is("local-read-revives-key") => {
-                        None
-                    }
+                    Some(row) if row.expired(*times_ms.end()) => None,
                     Some(row) if row.is_divided() => None,
                     row => each(row.inspect(|_| hits += 1)),
                 };

@@ -315,7 +315,7 @@ impl Tx {
                     };
                     // Few may wait for a turn. This read holds only its view, so it can wait for its place among those.
                     let lookups = self.context.lookups.clone();
-                    let waits = self.turn.is_none() && !pinion_io::planted::is("large-reads-not-queued");
+                    let waits = self.turn.is_none();
                     let _front = if waits { Some(lookups.large_reads.reach_front().await) } else { None };
                     if let Err(overloaded) = self.take_turn().await {
                         break Err(overloaded);

@@ -97,7 +97,6 @@ pub fn open<'a>(disk: &'a Disk, wanted: &'a Wanted) -> BoxFuture<'a, Result<Layo
             store(disk, &layout).await?;
             return Ok(layout);
         };
-        let layout = if planted::is("groups-from-the-flags") { Layout::found(wanted) } else { layout };
         let stored = u32::try_from(layout.groups.len()).expect("within its limit");
         if let Some(wanted) = wanted.groups.filter(|groups| *groups != stored) {
             return Err(LayoutError::Groups { stored, wanted });

@@ -65,14 +65,13 @@ impl Records {
         for (group, prepare) in prepares {
             let (answer, appended) = link.append(local, group, prepare);
             answers.push((group, answer));
-            are_appended &= appended.is_some() || planted::is("commit-behind-refused-prepare");
+            are_appended &= appended.is_some();
         }
         if !are_appended {
             return Sent::Prepares { answers, commit };
         }
         let (decision, appended) = link.append(local, primary, commit);
-        let Some(at) = appended.or(planted::is("resolve-behind-refused-commit").then_some(Timestamp::ZERO))
-        else {
+        let Some(at) = appended else {
             return Sent::Commit { decision, resolves: Vec::new() };
         };
         let resolve = Resolve { id: &id, committed: Some(at.0) }.encode();

@@ -320,7 +320,7 @@ impl Session {
         for (keyspace, key, value) in std::mem::take(&mut self.assumptions) {
             let (key, remote) = (Key::new(key), self.remote());
             let holds = matches!(Box::pin(remote.has_value(keyspace, key, &value)).await, Ok(true));
-            if !holds && !pinion_io::planted::is("assumption-unchecked") {
+            if !holds {
                 return Err(Abort::Unavailable(remote.link.group_of(key.slot()), ReplyError::TryAgain));
             }
         }

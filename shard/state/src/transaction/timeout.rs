@@ -11,5 +11,5 @@ use crate::limits::WAIT_MS_MAX;
 #[must_use]
 pub fn postpone(point: Mono, begun: Mono, ended: Mono) -> Mono {
     let excess = ended.nanos_since(begun.plus_millis(WAIT_MS_MAX));
-    if planted::is("backlog-uses-up-timeout") { point } else { Mono(point.0.saturating_add(excess)) }
+    Mono(point.0.saturating_add(excess))
 }

@@ -81,7 +81,7 @@ impl Half {
     }
 }
 
-/// A copy in a twin file that is not whole.
+/// A copy in a dual-copy file that is not whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DamagedHalf {
     /// Where it begins in the file, in bytes.
@@ -92,7 +92,7 @@ pub struct DamagedHalf {
     pub found: u32,
 }
 
-/// The content that counts of the bytes of a whole twin file, and the copies that are not whole. Nothing is repaired.
+/// The content that counts of the bytes of a whole dual-copy file, and the copies that are not whole. Nothing is repaired.
 ///
 /// # Errors
 /// When neither copy is whole.
@@ -182,7 +182,7 @@ async fn newest(
 /// When `content` has more than 8 MiB less 24 bytes: [`read`] takes such a file for another's.
 pub async fn replace(disk: &Disk, path: &str, content: &[u8]) -> Result<(), DiskError> {
     let needed = (HEADER_BYTES + content.len()).next_power_of_two().max(BLOCK_BYTES);
-    assert!(needed <= HALF_BYTES_MAX, "the content of a twin file has {} bytes", content.len());
+    assert!(needed <= HALF_BYTES_MAX, "the content of a dual-copy file has {} bytes", content.len());
     let Some((file, half_bytes)) = open(disk, path).await? else {
         return create(disk, path, 1, content, needed).await;
     };

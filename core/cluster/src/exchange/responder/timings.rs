@@ -47,7 +47,7 @@ impl Responder {
         let timings = &mut self.outgoing[core.0 as usize].timings;
         if timings.len() <= flight as usize {
             timings.resize(flight as usize + 1, StageTiming::default());
-        } else if !planted::is("trail-of-another-flight") {
+        } else {
             timings[flight as usize] = StageTiming::default();
         }
     }

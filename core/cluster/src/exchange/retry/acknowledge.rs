@@ -21,7 +21,7 @@ impl<W: Recipient> Retries<W> {
         let counted = &mut self.streams.entry(group).or_default().reply_bytes;
         let was_below = *counted < REPLY_BYTES_MIN;
         *counted += bytes;
-        if was_below && *counted >= REPLY_BYTES_MIN && !planted::is("replies-unacknowledged") {
+        if was_below && *counted >= REPLY_BYTES_MIN {
             self.acknowledgements.push_back((self.terms.now.plus_millis(DELAY_MS), group));
         }
     }

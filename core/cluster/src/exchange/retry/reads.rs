@@ -187,7 +187,6 @@ impl<W: Recipient> Retries<W> {
 
     pub(super) fn is_returned(&self, group: GroupId, age: Age) -> bool {
         self.streams.get(&group).is_some_and(|stream| age.number <= stream.returned_reads)
-            && !planted::is("read-overtakes-returned-write")
     }
 
     pub(super) fn withhold_read(&mut self, flight: u32, index: u32) {

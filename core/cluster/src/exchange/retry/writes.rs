@@ -51,9 +51,7 @@ impl<W> KeptBatch<W> {
     /// It asks only for the missing replies, because all replies together may not fit on their way.
     fn next_copy(&self) -> BatchBuf {
         let bytes = self.bytes.as_ref().expect("it was finished in this turn or before");
-        if !(1..bytes.count() as usize).contains(&self.withheld.len())
-            || planted::is("retry-repeats-all-replies")
-        {
+        if !(1..bytes.count() as usize).contains(&self.withheld.len()) {
             return bytes.clone();
         }
         let mut is_answered = vec![true; bytes.count() as usize];
@@ -168,8 +166,7 @@ impl<W> Stream<W> {
     fn final_error(&self, terms: &Terms, is_hopeless: bool) -> Option<ReplyError> {
         let oldest = self.batches.front().filter(|_| self.in_flight == 0)?;
         let is_late = oldest.error == ReplyError::DeadlinePassed;
-        let is_alive =
-            oldest.is_in_doubt && !terms.is_overdue(self.heard_at) && !planted::is("fetching-times-out");
+        let is_alive = oldest.is_in_doubt && !terms.is_overdue(self.heard_at);
         let is_over = is_hopeless || (terms.is_overdue(oldest.timed_from) && !is_alive);
         if oldest.is_in_doubt {
             return (is_over || is_late).then_some(ReplyError::Unknown);

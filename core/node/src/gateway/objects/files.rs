@@ -78,7 +78,7 @@ impl Directory {
     }
 
     fn read(&self, id: u128, offset: u64, len: usize, mut bytes: Vec<u8>) -> io::Result<Bytes> {
-        let lock = (!planted::is("object-read-before-sync")).then(|| self.lock(id));
+        let lock = self.lock(id);
         let mut file = fs::File::open(self.path.join(path_of((id, true))))?;
         drop(lock);
         file.seek(SeekFrom::Start(offset))?;

@@ -229,7 +229,7 @@ impl ReplyRing {
     ) -> usize {
         let index = place.0.wrapping_sub(self.head) as usize;
         assert!(index < self.entries.len(), "place {place:?} is not owed a reply");
-        if index > 0 && !planted::is("reply-out-of-turn") {
+        if index > 0 {
             let entry = &mut self.entries[index];
             assert_eq!(entry.len, WAITING, "place {place:?} was answered twice");
             let at = self.early.len();

@@ -60,7 +60,7 @@ impl Takes {
                 self.size = grown.min(fitting).clamp(1, FULL_WINDOW.max(memory_bytes >> 20));
                 self.left = self.size;
             }
-            Some(_) if self.left == 0 => return planted::is("takes-unpaced"),
+            Some(_) if self.left == 0 => return false,
             Some(_) => {}
         }
         (self.last, self.left) = (Some(ring.next_place()), self.left - 1);

@@ -73,9 +73,7 @@ impl ReplyRouter {
             connection.replica_reads.iter_mut().for_each(|state| state.note(entry.place, Way::Leader));
         }
         // It may wait long for a lock, and must not hold back the long reads of other clients.
-        if !planted::is("waiting-read-counts-as-long") {
-            self.forget_awaited(conn);
-        }
+        self.forget_awaited(conn);
         let entries = self.displaced.0.entry(conn).or_default();
         entries.insert(entries.partition_point(|other| !entry.place.is_before(other.place)), entry);
     }

@@ -84,7 +84,6 @@ impl ReplyRouter {
     /// Whether jobs that read long values should wait until clients have taken replies.
     pub(crate) fn must_reads_wait(&self) -> bool {
         let Overflow { counted_bytes, shrunk_at, reply_bytes, now, .. } = self.overflow;
-        let reply_bytes = if planted::is("slow-readers-look-stopped") { 0 } else { reply_bytes };
         counted_bytes > 0
             && now < shrunk_at.plus_millis(PAUSE_MS_MAX + (reply_bytes / SLOW_READER_BYTES_PER_MS) as u64)
     }
@@ -116,7 +115,7 @@ impl ReplyRouter {
         self.overflow.is_in_use = excess_bytes > 0;
         self.count_overflow(excess_bytes.saturating_sub(early_bytes.min(OVERDRAFT_BYTES_MAX)));
         let overflow = &mut self.overflow;
-        if overflow.counted_bytes < overflow.lowest_bytes && !planted::is("slow-readers-look-stopped") {
+        if overflow.counted_bytes < overflow.lowest_bytes {
             (overflow.lowest_bytes, overflow.shrunk_at) = (overflow.counted_bytes, overflow.now);
         }
     }

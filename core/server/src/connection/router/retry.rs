@@ -52,7 +52,6 @@ impl ReplyRouter {
         // A read of many pages begins anew, and may be too large by itself.
         let is_rerun = self.conns.get(conn).is_some_and(|it| !it.is_gone())
             && !matches!(waiter, Waiter::Part { gathering, .. } if self.gatherings.get_mut(gathering).held_bytes() > self.send_buffers.bytes_max() / 2)
-            && !planted::is("large-read-refused")
             && self.flights.retries_mut().is_some_and(|retries| retries.return_answered_read(flight, index));
         if is_rerun {
             self.throttle(waiter);

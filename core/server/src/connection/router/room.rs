@@ -53,7 +53,7 @@ impl ReplyRouter {
     /// Selects the pages that may be read now. If memory is short, only the largest of the long gatherings goes on.
     /// Otherwise many KEYS commands would fill the memory together, and none could finish.
     fn page_filter(&self) -> impl Fn(&NextPage) -> bool {
-        let is_short = self.gathered_bytes > self.spare_bytes() && !planted::is("pages-unpaced");
+        let is_short = self.gathered_bytes > self.spare_bytes();
         let largest = is_short.then(|| self.gatherings.largest()).flatten();
         move |page| {
             largest.is_none_or(|largest| {
@@ -129,9 +129,7 @@ impl ReplyRouter {
         let own_bytes = bytes_of(&self.conns, &self.gatherings, conn) + bytes;
         let is_there = self.conns.get(conn).is_some_and(|connection| !connection.is_gone());
         // The overflow and oversized chunks leave no room at all, and must not stop clients with short replies.
-        let is_short = (self.overflow.is_in_use
-            || self.has_streamed() && !planted::is("chunks-crowd-out-replies"))
-            && own_bytes < LONG_BYTES;
+        let is_short = (self.overflow.is_in_use || self.has_streamed()) && own_bytes < LONG_BYTES;
         let admitted = is_there && (is_short || self.send_buffers.overdraw(conn, own_bytes));
         // Disconnecting other clients does not help a reply that is too large by itself.
         if is_there && !admitted && own_bytes <= self.send_buffers.bytes_max() {
@@ -164,7 +162,8 @@ impl ReplyRouter {
             Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. } | Waiter::Chunk { .. }
+            | Waiter::Probe { .. }
+            | Waiter::Chunk { .. }
             | Waiter::Parked { .. }
             | Waiter::Attempt { .. }
             | Waiter::Discarded

@@ -90,7 +90,6 @@ impl StreamedReplies {
     pub fn discard(&mut self, link: Option<usize>, handle: Reply<'_>) {
         if let Some(NextChunk { group, id, .. }) =
             Displaced::of(handle).and_then(|it| it.operation.as_next_chunk())
-            && !planted::is("discarded-reply-stays-open")
         {
             let message = NextChunk { group, id, offset: None, nothing: Nothing::default() };
             self.ended.push(ChunkRequest { link, message, waiter: Waiter::Discarded });
@@ -198,10 +197,7 @@ impl ReplyRouter {
                 let bytes = out.len();
                 (self.unsent_bytes, self.streamed.chunk_bytes, reply.failures) =
                     (self.unsent_bytes + bytes - before, chunk.len(), 0);
-                if !reply.has_begun
-                    && (!self.may_fetch_ahead(bytes, chunk.len())
-                        || planted::is("first-chunk-leaves-at-once"))
-                {
+                if !reply.has_begun && !self.may_fetch_ahead(bytes, chunk.len()) {
                     reply.has_begun = true;
                     self.release_withheld(reply.conn);
                 }
@@ -240,7 +236,7 @@ impl ReplyRouter {
         self.streamed.end(reply);
         self.unsent_bytes -=
             self.conns.get_mut(reply.conn).map_or(0, |it| std::mem::take(&mut it.ring.withheld).len());
-        if reply.has_begun && !planted::is("streamed-reply-repeated") {
+        if reply.has_begun {
             self.flights.release(flight);
             self.streamed.broken.push(reply.conn);
         } else if error == ReplyError::TryAgain
@@ -289,10 +285,11 @@ impl ReplyRouter {
                 self.streamed.broken.push(reply.conn);
             }
             // Many clients send a whole pipeline before they read.
-            let excused_bytes =
-                if planted::is("streamed-reply-blocks-pipeline") { 0 } else { connection.excused_bytes };
-            let (group, untaken_bytes) =
-                (reply.next.message.group, connection.unsent_bytes - excused_bytes + connection.out.len());
+
+            let (group, untaken_bytes) = (
+                reply.next.message.group,
+                connection.unsent_bytes - connection.excused_bytes + connection.out.len(),
+            );
             if !reply.is_awaiting
                 && reply.not_before <= now
                 && connection.ring.first_place() == reply.place

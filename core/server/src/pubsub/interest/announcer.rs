@@ -64,7 +64,7 @@ impl Context<'_> {
             self.publish_filter();
         }
         let announcer = &mut self.bus.interests.announcer;
-        if self.bus.audience.grantors.is_empty() || planted::is("subscription-unannounced") {
+        if self.bus.audience.grantors.is_empty() {
             announcer.announced.unite(&announcer.published);
             return true;
         }

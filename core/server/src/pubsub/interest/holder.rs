@@ -40,8 +40,8 @@ impl Holder {
 
     /// The filter of a link, while its lease lasts.
     pub fn filter(&self, place: usize, now: Mono) -> Option<&Filter> {
-        let lease = self.leases.get(&place).filter(|_| !planted::is("filters-ignored"))?;
-        (now < lease.end || planted::is("filter-outlives-lease")).then_some(&lease.filter)
+        let lease = self.leases.get(&place)?;
+        (now < lease.end).then_some(&lease.filter)
     }
 }
 

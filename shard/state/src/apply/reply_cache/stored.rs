@@ -78,7 +78,7 @@ impl StoredReplies {
 
     #[inline]
     pub fn acknowledge(&mut self, store: &mut Store, keys: Range<Key>, at: Timestamp) {
-        if self.large.is_empty() || planted::is("acknowledged-replies-kept") {
+        if self.large.is_empty() {
             return;
         }
         for ((key, last), (_, bytes)) in self.large.extract_if((keys.start, 0)..(keys.end, 0), |_, _| true) {

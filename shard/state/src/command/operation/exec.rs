@@ -127,7 +127,7 @@ impl Watched<'_> {
         if tx.context().databases.swapped_at(self.keyspace.id) <= self.at {
             return Ok(false);
         }
-        let looks_further = tx.limits().sees_transient_keys && !planted::is("watch-misses-swapped-key");
+        let looks_further = tx.limits().sees_transient_keys;
         Ok(found.live()?.is_some() || looks_further && Box::pin(self.was_in_swapped_database(tx)).await?)
     }
 

@@ -26,16 +26,13 @@ impl Tx {
     /// Takes over the rows of the transactions whose locks the session has passed. It passes none afterwards.
     pub fn inherit_rows(&mut self) {
         let predecessors = self.remote_mut().predecessors.take().unwrap_or_default();
-        if planted::is("later-lock-passes") {
-            self.remote_mut().predecessors = Some(Vec::new());
-        }
         for (row, cell) in predecessors.iter().flat_map(|rows| rows.0.iter()) {
-            if self.remote_mut().covers(position(row)) || planted::is("unlocked-rows-inherited") {
+            if self.remote_mut().covers(position(row)) {
                 self.overlay.inherit(row, cell);
                 if self.context.notifies_expiry && !is_element(row) {
                     self.remote_mut().inherited_keys.push((row.to_vec(), cell.map(<[u8]>::to_vec)));
                 }
-                self.remote_mut().awaits_proposed = !planted::is("inherited-rows-shown-early");
+                self.remote_mut().awaits_proposed = true;
             }
         }
     }

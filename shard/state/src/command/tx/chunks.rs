@@ -81,9 +81,6 @@ impl Tx {
 
     /// Like [`Tx::pace`], but ends no chunk. A suspended program would keep the element in memory.
     pub async fn pace_within_element(&mut self) -> Done {
-        if planted::is("reply-suspended-within-element") {
-            return self.pace().await;
-        }
         if self.count_row()? {
             self.context.spawner.pace().await;
         }
@@ -99,12 +96,7 @@ impl Tx {
     pub(super) async fn hand_over_chunk(&mut self) {
         let outlet = self.outlet.clone().expect("it has a chunk");
         outlet.chunk.set(Some(std::mem::take(&mut self.reply)));
-        if !planted::is("streamed-reply-holds-memtables") {
-            outlet
-                .cursors
-                .borrow_mut()
-                .retain(|slot| slot.upgrade().inspect(|slot| slot.set(None)).is_some());
-        }
+        outlet.cursors.borrow_mut().retain(|slot| slot.upgrade().inspect(|slot| slot.set(None)).is_some());
         self.source = Source::Memory(outlet.snapshot.tree().clone());
         yield_now().await;
         self.source = Source::Pinned(outlet.snapshot.tree().clone(), outlet.snapshot.view());

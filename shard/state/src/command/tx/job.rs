@@ -105,7 +105,6 @@ impl Tx {
     #[inline]
     pub fn has_unfetched_keys(&self) -> bool {
         matches!(&self.source, Source::Remote(remote) if remote.has_unfetched_keys)
-            && !pinion_io::planted::is("block-fetches-singly")
     }
 
     /// Fetches the metadata rows that some steps will read, side by side.

@@ -110,9 +110,7 @@ impl<'k> Pieces<'k> {
                 )
                 .await?;
             }
-            if !planted::is("changed-piece-forgotten") {
-                self.put_current(tx)?;
-            }
+            self.put_current(tx)?;
             let mut cell = Vec::new();
             tx.with_element(&self.elements, &name(number), &mut |stored| cell = stored.to_vec()).await?;
             self.current = Some((number, cell, false));

@@ -40,7 +40,7 @@ pub(super) struct RecentRows(FxHashMap<u64, Vec<Vec<u8>>>);
 
 impl RecentRows {
     pub fn keep(&mut self, used: UsedRows) {
-        for row in used.0.into_iter().filter(|_| !planted::is("recent-rows-forgotten")) {
+        for row in used.0 {
             if self.0.len() >= KEYS_MAX {
                 self.0.clear();
             }

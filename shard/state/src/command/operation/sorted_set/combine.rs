@@ -196,7 +196,7 @@ async fn filter_all(
     if inputs.is_empty() {
         return Ok(());
     }
-    if tx.is_session() && !pinion_io::planted::is("members-fetched-singly") {
+    if tx.is_session() {
         return Box::pin(windows::filter_windows(tx, &inputs, combination, each)).await;
     }
     let (first, weight) = inputs.remove(0);

@@ -85,7 +85,7 @@ fn row_name(kind: u8, [a, b, c, d, e, f]: Id) -> [u8; 1 + ID_BYTES] {
 }
 
 fn is_in_run(key: &[u8]) -> bool {
-    key.len() > RUN_PREFIX_BYTES && !pinion_io::planted::is("long-members-ordered-by-name")
+    key.len() > RUN_PREFIX_BYTES
 }
 
 fn decode_counts(mut bytes: &[u8], children: usize) -> Option<Vec<u64>> {
