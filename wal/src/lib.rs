@@ -1,7 +1,10 @@
-//! The write-ahead log that all groups of a core share. Start with [`Wal`].
+//! The write-ahead log that all groups of a core share.
 //!
-//! This crate knows groups and indexes, but no Raft; it owns no thread, reads no clock and draws no randomness.
-//! Everything here belongs to one core and stays on its thread.
+//! Start with [`Wal`], then read [`Options`] and [`Recovered`]. This crate knows groups and
+//! indexes, but nothing of Raft.
+//!
+//! Threading: a log belongs to one core and stays on its thread. This crate starts no thread, reads
+//! no clock and draws no random number.
 //!
 //! # The log alone
 //!
@@ -40,18 +43,20 @@
 //!
 //! | when | what |
 //! |---|---|
-//! | before the open | sees to it that no other process uses the directory: the log does not lock it |
-//! | after the open | keeps the entries that it needs: [`Wal::open`] gives all of them, and [`Wal::read_entries`] reads some back later; serves no group for which [`Recovered::lost`] tells damage |
-//! | before an append | asks [`Wal::writable`] (the disk) and [`Wal::has_room`] (memory); the append itself refuses nothing |
-//! | every turn | calls [`Wal::poll`], appends, calls [`Wal::flush`] once and drives the disk; the next turn comes with a completion, or at [`Wal::next_deadline`] |
-//! | [`Wal::poll`] answers a position | may acknowledge what was appended up to it: that is durable, and nothing else is |
-//! | [`Wal::poll`] answers a [`Poison`] | acknowledges nothing more and ends the process; the next open finds everything that was acknowledged |
-//! | entries are not needed any more | says so with [`Wal::append_first`]: nothing else prunes the log |
-//! | [`Wal::needs_truncation`] names groups | does that for them, or has the log copy their old entries forward with [`Wal::rewrite`] |
+//! | before the open | ensures that no other process uses the directory; the log does not lock it |
+//! | after the open | keeps the entries that it needs: [`Wal::open`] returns all, and [`Wal::read_entries`] reads some back later |
+//! | [`Recovered::lost`] reports damage for a group | does not serve that group |
+//! | before an append | checks [`Wal::writable`] (disk) and [`Wal::has_room`] (memory); the append itself refuses nothing |
+//! | every turn | calls [`Wal::poll`], appends, calls [`Wal::flush`] once and drives the disk; runs the next turn on a completion or at [`Wal::next_deadline`] |
+//! | [`Wal::poll`] returns a position | may acknowledge the appends up to it; only those are durable |
+//! | [`Wal::poll`] returns a [`Poison`] | stops acknowledging and ends the process; the next open finds all that was acknowledged |
+//! | entries are no longer needed | calls [`Wal::append_first`]; nothing else truncates the log |
+//! | [`Wal::needs_truncation`] names groups | truncates them, or copies their old entries forward with [`Wal::rewrite`] |
 //!
-//! [`Options::buffer_bytes`] is the memory for records on their way to the disk, and [`Options::retained_bytes_max`] the size from
-//! which on the log asks to be pruned. Whoever does not ask, or does not prune, goes beyond both. For each entry that it holds the log
-//! keeps an address of 8 bytes in memory.
+//! [`Options::buffer_bytes`] is the memory budget for records that are not written yet.
+//! [`Options::retained_bytes_max`] is the size at which the log asks for truncation. The log
+//! exceeds these limits if its owner does not check for room or does not truncate. It also keeps an
+//! 8-byte address in memory for each entry.
 
 mod ids;
 pub mod log;

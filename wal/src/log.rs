@@ -1,27 +1,38 @@
-//! The log of all groups of a core: one sequence of records, one flush for what a turn appended.
+//! The log of all groups of a core: one sequence of records, with one flush for the appends of a
+//! turn.
 //!
-//! A turn appends ([`Wal::append_entries`], [`Wal::append_hard_state`], [`Wal::append_first`]), then calls [`Wal::flush`]
-//! once. [`Wal::poll`] takes the completions and answers the stable [`Position`]: whatever was appended up to it is on
-//! the disk and may be acknowledged. A [`Poison`] is final. The [page of the crate](crate) has an example, and what else the
-//! owner does.
+//! A turn appends ([`Wal::append_entries`], [`Wal::append_hard_state`], [`Wal::append_first`]),
+//! then calls [`Wal::flush`] once. [`Wal::poll`] processes completions and returns the stable
+//! [`Position`]. All appends up to that position are durable and may be acknowledged. A [`Poison`]
+//! is permanent. The [crate documentation](crate) has an example and lists the owner's duties.
 //!
-//! Damage: [`Recovered::lost`] answers, for every group that its owner knows to live in this log, whether it may be served,
-//! also for a group of which nothing was found. It is told at every open until the owner has called
-//! [`Wal::accept_loss`] for the groups that lost records, and [`Wal::accept_damage`] for what remains.
+//! [`Recovered::lost`] tells whether a group of this log may be served after damage. It also
+//! answers for a group of which recovery found nothing. Every open reports the damage until the
+//! owner calls [`Wal::accept_loss`] for the groups that lost records, and [`Wal::accept_damage`]
+//! for the rest.
 //!
-//! The bytes are in `FORMAT.md`. The way of a record: `wal` (append) -> `buffer` (its place in a block) -> `flush`
-//! (when it is written, when it is stable) -> `background` (segments to write to) -> and after a crash `scan` (which
-//! blocks count), `records` (which records they hold), `replay` (which groups these make), `open` (the next
-//! incarnation). While the log is open, `fetch` reads entries back by their indexes.
+//! `FORMAT.md` describes the bytes. These modules handle a record:
+//!
+//! | when | module | job |
+//! |---|---|---|
+//! | writing | `wal` | appends the record |
+//! | writing | `buffer` | places it in a block |
+//! | writing | `flush` | decides when it is written, and when it is stable |
+//! | writing | `background` | prepares segments |
+//! | reading | `fetch` | reads entries by index while the log is open |
+//! | recovery | `scan` | finds the valid blocks |
+//! | recovery | `records` | extracts their records |
+//! | recovery | `replay` | rebuilds the groups |
+//! | recovery | `open` | starts the next incarnation |
 //!
 //! | promise | how |
 //! |---|---|
-//! | what is stable is found again | segments are written and synced, and so is their directory, before they are used; one durable write per flush; a position counts when all before it are done |
-//! | what was cut never comes back | every open raises the incarnation in `HEAD`, with the block at which the older ones end |
-//! | damage is not a torn tail | sectors check themselves; later blocks and `HEAD` tell how far the log was stable; an idle log says so in a marker |
-//! | damage is not forgotten | it stands in `HEAD` until a person accepts it |
-//! | a damaged place concerns as few groups as possible | records of a group are numbered; summaries and markers tell the last number |
-//! | a segment is used again only when nobody needs it | needed entries are counted by segment; headers tell the oldest needed segment before an older one is overwritten |
+//! | stable records are recovered | segments and their directory are written and synced before use; each flush is one durable write; a position is stable only when all earlier ones are |
+//! | a discarded tail never reappears | every open raises the incarnation in `HEAD`, and records the block at which the older ones end |
+//! | damage is not mistaken for a torn tail | sectors are self-checking; later blocks and `HEAD` record how far the log was stable; an idle log writes that in a marker |
+//! | damage is not forgotten | it is stored in `HEAD` until an operator accepts it |
+//! | damage affects as few groups as possible | a group's records are numbered; summaries and markers store the last number |
+//! | a segment is reused only when no group needs it | needed entries are counted per segment; headers record the oldest needed segment before an older one is overwritten |
 
 mod background;
 mod batching;

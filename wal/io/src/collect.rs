@@ -1,4 +1,4 @@
-//! Builds B-trees with little code.
+//! Collects iterators into B-trees with less generated code than [`Iterator::collect`].
 
 /// An alternative to [`Iterator::collect`] for B-trees.
 pub trait CollectTree: Iterator + Sized {

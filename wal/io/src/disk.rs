@@ -1,11 +1,13 @@
-//! The disk seam: every operation is asynchronous, and its completion is delivered to a later turn.
+//! The disk interface. Every operation is asynchronous, and a later turn receives its completion.
 //!
-//! [`Disk`] is the handle that the log, the trees and their jobs hold. It queues [`Submission`]s; a driver (the ring of
-//! a host, [the blocking driver of tests](direct) or the simulated disk) takes them, carries them out in any order
-//! and hands back one completion each. Operations that must follow one another are submitted one after the other's
-//! completion: the seam promises no order between operations in flight.
+//! [`Disk`] is the handle that the log, the trees and their jobs hold. It queues [`Submission`]s. A
+//! driver takes them, executes them in any order and returns one completion for each. The driver is
+//! a host's io_uring, the [blocking driver](direct) or the simulated disk.
 //!
-//! | invariant | who keeps it |
+//! Operations in flight are not ordered. To order two operations, submit the second after the first
+//! completes.
+//!
+//! | invariant | enforced by |
 //! |---|---|
 //! | a buffer belongs to its operation from submission to completion | ownership: it moves |
 //! | offsets, lengths and capacities are multiples of [`BLOCK_BYTES`]; a read may be of whole [sectors](Disk::sector_bytes) | asserted at submission |

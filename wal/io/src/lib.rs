@@ -1,8 +1,10 @@
 //! The interfaces through which deterministic code reaches disks, time and keys.
 //!
 //! Start with [`disk::Disk`], through which every stored byte passes, and [`task::Tasks`], which
-//! runs work that takes several turns. This crate starts no thread, reads no clock and draws no
-//! random number. Its values stay on the thread of their core.
+//! runs work that takes several turns.
+//!
+//! Threading: disks and tasks stay on the thread of their core, and all cores share the
+//! [`crypto::Keys`]. This crate starts no thread, reads no clock and draws no random number.
 
 pub mod checksum;
 pub mod collect;

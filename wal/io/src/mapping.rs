@@ -1,4 +1,5 @@
-//! Memory with advice to the kernel: mostly on huge pages, for the [buffers of the disk](crate::disk::Arena) and for rows.
+//! Memory allocation with `madvise` hints, mostly for huge pages. It backs the
+//! [disk buffers](crate::disk::Arena) and the rows in memory.
 #![expect(unsafe_code, reason = "mapping and advising memory has no safe form in std")]
 
 use std::ptr::NonNull;

@@ -1,8 +1,9 @@
-//! Bugs planted on purpose: a check that cannot fail is a defect, so each check is shown a bug that it must catch.
+//! Planted bugs: deliberate defects, each of which shows that a check is able to fail.
 //!
-//! In builds without debug assertions, those for release, [`is`] is the constant `false`, the bugs are not compiled in, and there is
-//! nothing else in this module. In the others one bug by name may be active on a thread: set by [`plant`], at first taken from the
-//! environment variable `PINION_PLANTED`.
+//! In builds without debug assertions, such as releases, [`is`] is the constant `false`. The bugs
+//! are then not compiled in, and this module contains nothing else. In other builds, each thread
+//! may have one active bug, selected by name. [`plant`] sets it, and the environment variable
+//! `PINION_PLANTED` gives the initial value.
 //!
 //! | name | what goes wrong |
 //! |---|---|

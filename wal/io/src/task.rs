@@ -1,8 +1,10 @@
-//! Multi-step work inside a turn: small local tasks, polled under a budget by class.
+//! A single-threaded executor for multi-step work. It polls small tasks within a turn, under a
+//! budget per class.
 //!
-//! A task is a future that lives on one core. It is polled only inside [`Tasks::run`], when something it awaits (a disk
-//! operation, a [`Signal`], its own [`Spawner::pace`]) has woken it. Ready tasks run in order of class, then in the
-//! order in which they were woken: no clock decides who runs, ticks only decide when to stop.
+//! A task is a future that stays on one core. Only [`Tasks::run`] polls it, after a disk operation,
+//! a [`Signal`] or its own [`Spawner::pace`] has woken it. Ready tasks run in order of class, and
+//! then in the order in which they were woken. No clock affects this order: ticks only decide when
+//! to stop.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -50,7 +52,7 @@ pub const SLICE_MICROS: u64 = 50;
 
 type Work = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The tasks of a core. See the module page.
+/// The executor that owns and polls the tasks of one core.
 pub struct Tasks {
     slots: Vec<Slot>,
     free: Vec<usize>,

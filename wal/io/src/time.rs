@@ -1,4 +1,4 @@
-//! Time as a turn sees it.
+//! Time for deterministic code: monotonic instants and tick counters, which the host supplies.
 
 /// A point on the host's monotonic clock, in nanoseconds since a moment that the host chooses.
 ///

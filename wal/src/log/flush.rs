@@ -569,7 +569,8 @@ impl Wal {
         self.metrics
     }
 
-    /// Asserts the invariants of the module pages.
+    /// Asserts the order of positions and segments, the limit on flushes in flight, and the
+    /// invariants of every group.
     pub fn check(&self) {
         assert!(self.stable <= self.appended);
         assert!(self.stable_block <= self.next_block);

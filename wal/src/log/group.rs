@@ -224,7 +224,8 @@ impl GroupState {
         references.remove(old.epoch);
     }
 
-    /// Asserts what the module page says.
+    /// Asserts that every entry has an address, and that the runs are sorted and cover
+    /// `first..=last`.
     pub fn check(&self) {
         assert!(self.first <= self.last + 1);
         assert_eq!(self.addresses.len(), self.entries());

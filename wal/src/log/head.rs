@@ -1,8 +1,9 @@
 //! The file `HEAD`: which incarnations of the log count, where each was cut, and what else must be known of the log when
 //! its segments tell nothing: how far it was stable, and damage that nobody has accepted.
 //!
-//! It is replaced in place ([twin]) at every open, before the first append, and when a segment is begun or dropped. A block
-//! counts only if `start <= number < end` of its incarnation; so nothing that was cut can come back.
+//! It is a [dual-copy file](dual_copy). The log replaces it in place at every open, before the
+//! first append, and when it begins or drops a segment. A block is valid only if
+//! `start <= number < end` of its incarnation, so a discarded tail cannot reappear.
 
 use pinion_io::collect::CollectTree as _;
 use pinion_io::crypto::KeyId;

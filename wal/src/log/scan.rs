@@ -46,7 +46,7 @@ pub(super) struct Chain {
     pub misplaced: Vec<usize>,
 }
 
-/// Applies the rules of the module page.
+/// Finds the chain of valid flushes in `files`, and separates damage from a torn tail.
 pub(super) fn chain(log: LogId, head: &Head, files: &[Scanned]) -> Chain {
     Walk::new(log, head, files).run()
 }

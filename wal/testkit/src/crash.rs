@@ -1,12 +1,13 @@
 //! The crash-point harness of the log: short seeded workloads on the simulated disk, crashed at every disk operation.
 //!
-//! After every completed operation, for every [`Pattern`], what a crash would leave is recovered and compared with the
-//! model: the groups must stand exactly as after some prefix of the appended records, and every acknowledged record
-//! must be in it. Then more is appended and the log is opened once more (what was cut must not come back), and some
-//! recoveries are crashed themselves.
+//! After every completed operation, and for every [`Pattern`], the harness recovers what a crash
+//! would leave and compares it with the model. The groups must equal the state after some prefix of
+//! the appended records. That prefix must include every acknowledged record. The harness then
+//! appends more and reopens the log, to check that a discarded tail does not reappear. It also
+//! crashes some of the recoveries.
 //!
-//! [`run`] crashes, [`fail_nth`] lets the n-th operation fail, [`flip`] flips bytes. Each answers what it did and what
-//! it found; a seed and its workload decide everything.
+//! [`run`] injects crashes, [`fail_nth`] fails the n-th operation, and [`flip`] flips bytes. Each
+//! reports what it did and what it found. The seed and the workload fully determine a run.
 
 mod drive;
 mod model;

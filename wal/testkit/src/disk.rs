@@ -1,8 +1,9 @@
-//! The simulated disk: everything in memory, seeded order and latency, crashes and faults.
+//! The simulated disk: an in-memory driver with seeded ordering, latency, crashes and faults.
 //!
-//! Operations complete in an order drawn from the seed. [`SimDisk::crashed`] answers what a crash at this moment would
-//! leave, by [`Pattern`]; [`SimDisk::halt_after`] stops the disk after a number of completions, so that a harness can
-//! crash at every operation. Two runs with one seed do the same.
+//! The seed determines the order in which operations complete. [`SimDisk::crashed`] returns what a
+//! crash would leave at this moment, for a given [`Pattern`]. [`SimDisk::halt_after`] stops the
+//! disk after a number of completions, so that a harness can crash at every operation. Two runs
+//! with the same seed are identical.
 
 mod faults;
 mod image;
@@ -25,7 +26,7 @@ use pinion_io::disk::{
 /// Files without a name take nothing but memory: they are looked for once in so many operations at most.
 const COLLECT_OPERATIONS: u64 = 256;
 
-/// A simulated disk. See the module page.
+/// A deterministic in-memory disk driver that can inject crashes and faults.
 #[derive(Debug)]
 pub struct SimDisk {
     image: Image,

@@ -1,6 +1,6 @@
-//! Fuzzing: bytes are changed behind right checksums, and no decoder may fall over them.
+//! Fuzzing support: mutates bytes under valid checksums, to check that no decoder panics.
 //!
-//! `PINION_SEED` says where to begin, `PINION_FUZZ_SECONDS` (default 1) how long to go on.
+//! `PINION_SEED` sets the first seed, and `PINION_FUZZ_SECONDS` (default 1) sets the duration.
 
 use std::time::{Duration, Instant};
 

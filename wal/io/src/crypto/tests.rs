@@ -1,3 +1,5 @@
+//! Tests of encryption at rest.
+
 use super::*;
 
 fn hex(bytes: &[u8]) -> String {

@@ -1,12 +1,13 @@
-//! Buffers for long reads and writes that are in one piece for the device too.
+//! An arena of physically contiguous buffers for large reads and writes.
 //!
-//! The pages of a buffer from the heap lie anywhere, and a device is handed each on its own. A virtual disk took 3 us for each:
-//! 360 us for a write of 312 KiB, and 150 us for the same from a huge page; 54 and 45 us for 16 KiB.
+//! The pages of a heap buffer are scattered, and the device receives each one separately. A virtual
+//! disk took 3 us per page. A write of 312 KiB took 360 us from the heap and 150 us from a huge
+//! page. A write of 16 KiB took 54 and 45 us.
 //!
-//! | invariant | who keeps it |
+//! | invariant | enforced by |
 //! |---|---|
-//! | extents lie within the mapping and do not overlap | `taken` has each from [`Arena::take`] until it is dropped |
-//! | the mapping outlives its extents | each has a share in it |
+//! | extents lie within the mapping and do not overlap | `taken` records each from [`Arena::take`] until it is dropped |
+//! | the mapping outlives its extents | each extent holds a reference to it |
 #![expect(unsafe_code, reason = "several owners have a part of one mapping each")]
 
 use std::collections::BTreeMap;

@@ -18,7 +18,7 @@ use super::{
     Access, AlignedBuf, Cause, Disk, DiskError, DiskOp, Done, Driver, FileId, OpId, Outcome, Submission,
 };
 
-/// The blocking driver of one data directory. See the module page.
+/// A driver that executes the operations on one data directory with blocking system calls.
 #[derive(Debug)]
 pub struct DirectDisk {
     root: OwnedFd,

@@ -1,4 +1,5 @@
-//! Drivers carry out what a [`Disk`] was asked to do; here is what those that need no ring have in common.
+//! The [`Driver`] trait, which executes the operations of a [`Disk`], and the helpers for drivers
+//! that do not use io_uring.
 
 use std::future::Future;
 use std::pin::pin;

@@ -1,7 +1,7 @@
-//! A driver that changes nothing: what is written stays in memory, over the files that are there.
+//! The dry-run driver: keeps all writes in memory, as an overlay on the existing files.
 //!
-//! Whatever works on a [`Disk`] can be tried on a data directory before it is done: it reads what it would have written, and
-//! the directory stays as it is. Renaming directories is not possible here.
+//! Any code that uses a [`Disk`] can be tried on a data directory this way. The code reads back its
+//! own writes, and the directory does not change. This driver cannot rename directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,7 +28,7 @@ struct Node {
     written: BTreeMap<u64, Vec<u8>>,
 }
 
-/// See the module page.
+/// A driver that reads a real data directory and keeps every change in memory.
 #[derive(Debug)]
 pub struct DryRun {
     real: DirectDisk,

@@ -1,19 +1,22 @@
-//! A small file that is replaced whole, in place: two copies of one content, written one after the other.
+//! Dual-copy files: small files that are replaced atomically and in place. A file holds two copies
+//! of its content, which are written one after the other.
 //!
-//! Once it exists, replacing it needs no free space: its blocks are written over, unless the file system copies on write.
-//! One copy is always whole, so a crash leaves the content before or the one after, and one damaged copy is made good by the other.
+//! Replacing an existing file overwrites its blocks, so it needs no free space unless the file
+//! system copies on write. One copy is always intact, so a crash leaves either the old or the new
+//! content. If one copy is damaged, the other supplies the content.
 //!
 //! | bytes of a half | what |
 //! |---|---|
 //! | 4 | `PTW1`: magic and version |
-//! | 4 | CRC-32C of everything behind it in the half |
+//! | 4 | CRC-32C of the rest of the half |
 //! | 4 | bytes of the content |
 //! | 4 | zero |
 //! | 8 | how often the content was replaced |
 //! | … | the content, then zeros |
 //!
-//! The file is two halves of equal size, each a power of two and at least 4 KiB. The half that is whole and was
-//! replaced more often counts; the other one is written first, so what was read once is never read as something older.
+//! The file has two halves of equal size, which is a power of two and at least 4 KiB. The intact
+//! half with the higher replacement count is current. A replacement writes the other half first, so
+//! a read never returns older content than an earlier read did.
 
 use super::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError, FileId};
 
@@ -81,7 +84,7 @@ impl Half {
     }
 }
 
-/// A copy in a dual-copy file that is not whole.
+/// A damaged copy in a dual-copy file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DamagedHalf {
     /// Where it begins in the file, in bytes.
@@ -92,7 +95,8 @@ pub struct DamagedHalf {
     pub found: u32,
 }
 
-/// The content that counts of the bytes of a whole dual-copy file, and the copies that are not whole. Nothing is repaired.
+/// Decodes the bytes of a whole dual-copy file into its current content and its damaged copies. It
+/// repairs nothing.
 ///
 /// # Errors
 /// When neither copy is whole.

@@ -1,4 +1,4 @@
-//! What can go wrong on a disk, with enough around it for a person to act.
+//! Disk errors, with the context that an operator needs to act on them.
 
 use std::fmt;
 

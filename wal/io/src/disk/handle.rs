@@ -154,7 +154,8 @@ impl Disk {
     /// Submits `op` at once and returns a future of its outcome.
     ///
     /// # Panics
-    /// When `op` breaks a rule of the [module page](super), or uses a file that is not open.
+    /// When `op` breaks an invariant of the [disk interface](super), or uses a file that is not
+    /// open.
     pub fn start(&self, op: DiskOp) -> OpFuture {
         let id = self.submit_for(op, Waiting::Future(None));
         OpFuture { disk: self.clone(), id: Some(id) }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{AlignedBuf, DiskError};
 
-/// An open file, as the seam numbers it: a small index that is used again after the file was closed.
+/// An open file in the disk interface: a small index that is reused after the file is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileId(pub u32);
 
@@ -23,7 +23,7 @@ pub enum Access {
     CreateNew,
 }
 
-/// One disk operation. See the module page for what holds between operations.
+/// One disk operation. Operations in flight may execute and complete in any order.
 #[derive(Debug)]
 pub enum DiskOp {
     /// Opens `path` as `file`; answers [`Done::Opened`] with its size.

@@ -1,4 +1,5 @@
-//! How long durable operations take: from their submission to the turn of the host that sees their completion.
+//! Measures the latency of durable operations, from submission to the host's turn that sees the
+//! completion.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

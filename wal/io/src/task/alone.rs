@@ -1,4 +1,5 @@
-//! One long piece of work at a time: what needs much memory or many slices does not do so many times over.
+//! Limits a core to one long job at a time, so that the memory and CPU costs of such jobs do not
+//! multiply.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Files with two copies, under crashes and damage.
+//! Tests of dual-copy files under crashes and damage.
 
 use pinion_io::disk::dual_copy::{DualCopyError, read, replace};
 use pinion_io::disk::{BLOCK_BYTES, Cause, Disk, OpKind, block_on, run_until};

@@ -1,4 +1,4 @@
-//! Running workloads against the simulated disk and trying crashes and faults.
+//! Runs workloads on the simulated disk, and injects crashes and faults.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What the log should hold: a list of records and the state after each prefix of it.
+//! The reference model of the log: a list of records, and the state after each prefix of it.
 
 use std::collections::{BTreeMap, VecDeque};
 

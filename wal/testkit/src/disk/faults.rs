@@ -1,4 +1,4 @@
-//! What a simulated disk does wrong.
+//! The faults that a simulated disk can inject.
 
 use pinion_io::disk::OpKind;
 

@@ -5,7 +5,8 @@
 //! | blocks and size of a file | at completion of a write | pending, one record per block written | a durable write, a sync submitted after the write completed |
 //! | names in a directory | at completion of create, link, rename, remove, mkdir | pending, one record per operation | a sync of the directory submitted after it |
 //!
-//! A crash keeps a part of what is pending, in the order in which it was done, by [`Pattern`].
+//! A [`Pattern`] selects the pending changes that survive a crash. They apply in their original
+//! order.
 
 mod nodes;
 

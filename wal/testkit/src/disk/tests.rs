@@ -1,3 +1,5 @@
+//! Tests of the simulated disk.
+
 use pinion_io::disk::direct::DirectDisk;
 use pinion_io::disk::{OpKind, block_on, run_until};
 

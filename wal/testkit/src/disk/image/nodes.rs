@@ -1,7 +1,8 @@
-//! The contents as a file system serves them: files and directories by number, names by the directory they stand in.
+//! An inode view of the disk image, for a file system to serve. Files and directories have numbers,
+//! and names are looked up in their parent directory.
 //!
-//! What is pending and what a sync makes stable is the same as for the simulated disk, so that a real process on such a
-//! file system loses by a power failure what the simulator says that it may lose.
+//! The rules for pending changes and syncs are those of the simulated disk. In a power failure, a
+//! real process on such a file system therefore loses what the simulator says it may lose.
 
 use std::collections::BTreeSet;
 
