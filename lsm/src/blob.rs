@@ -1,21 +1,23 @@
-//! Blob files: large values, outside of the tables that refer to them.
+//! Blob files: large values, stored outside the tables that refer to them.
 //!
-//! A flush writes values from [`Options::blob_bytes_min`](crate::Options::blob_bytes_min) on to a blob file, and its table
-//! holds a [`BlobRef`] in their place. Compactions move references, not values. The manifest names the blob files, and with
-//! each table how many bytes of which of them it refers to ([`Share`]). Nothing else is counted: what no table refers to is
-//! garbage, and a blob file without a share is gone with the edit that removed the last one.
+//! A flush writes values of at least [`Options::blob_bytes_min`](crate::Options::blob_bytes_min)
+//! bytes to a blob file, and stores a [`BlobRef`] in the table. Compactions move references, not
+//! values. The manifest lists the blob files, and how many bytes of each a table refers to
+//! ([`Share`]). There is no other accounting: bytes that no table refers to are garbage. The edit
+//! that removes the last share of a blob file also removes the file.
 //!
-//! Rows call a blob file by the number that it had when their table was written. Where both come from another tree it has another
-//! one, and the share of the table says which.
+//! A row identifies a blob file by the number that the file had when the row's table was written. A
+//! blob file that is ingested from another tree gets a new number, which the table's share records.
 //!
-//! Space comes back when values are written anew into other files: those of [stale](garbage) files that a compaction comes
-//! across, and those of whole tables once there is more garbage than such tables are long.
+//! Rewriting values into other files reclaims space. A compaction rewrites the values that it finds
+//! in [stale](garbage) files. The values of whole tables are rewritten once the garbage exceeds the
+//! size of those tables.
 //!
 //! | invariant | where |
 //! |---|---|
-//! | a blob file is whole and durable, name included, before an edit names it | `tree::output` |
-//! | every share of a table is of a blob file that the manifest names | [`State::apply`](crate::manifest::State::apply) |
-//! | an open table holds its blob files, so whoever reads it keeps them | `table::read` |
+//! | a blob file and its name are complete and durable before an edit names it | `tree::output` |
+//! | every share of a table refers to a blob file in the manifest | [`State::apply`](crate::manifest::State::apply) |
+//! | an open table holds its blob files, so a reader of the table pins them | `table::read` |
 
 mod build;
 mod check;

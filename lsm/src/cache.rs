@@ -1,27 +1,36 @@
-//! The block cache of a core: data blocks, the metas of tables, values of blob files and single rows, under one budget of bytes.
+//! The block cache of a core. It holds data blocks, table metas, blob values and single rows under
+//! one byte budget. A *meta* is the index and filter of one partition of a table.
 //!
-//! Replacement is S3-FIFO (Yang, Zhang, Qiu, Yue, Rashmi: "FIFO queues are all you need for cache eviction", SOSP 2023):
-//! new blocks enter a small queue; those used again move to the main queue; those not used leave, and if they come back soon
-//! after (a ghost remembers their names) they enter the main queue at once. The sizes of the queues ([`SMALL_PART`],
-//! [`GHOSTS_PART`]) are nearer to Clock-Pro than to the paper, which suits skewed reads better. A scan
-//! passes through the small queue and pushes nothing out of the main one. Metas (index and filter of a partition of a table) enter the
-//! main queue at the highest count, and stay while a block of their partition is cached.
+//! The replacement policy is S3-FIFO (Yang, Zhang, Qiu, Yue, Rashmi: "FIFO queues are all you need
+//! for cache eviction", SOSP 2023). New blocks enter a small queue. Blocks that are used again move
+//! to the main queue. The others are evicted, and a ghost entry remembers each of them. A block
+//! that returns while it has a ghost enters the main queue directly. The queue sizes
+//! ([`SMALL_PART`], [`GHOSTS_PART`]) are closer to Clock-Pro than to the paper, which suits skewed
+//! reads better. A scan passes through the small queue and evicts nothing from the main queue.
+//! Metas enter the main queue with the highest use count, and stay while a block of their partition
+//! is cached.
 //!
-//! While hardly any new block of a tree is wanted again, as when a set many times the cache is read without favourites, those of point reads
-//! [bypass](Cache::bypass) the small queue and become ghosts at once. Their readers then unpack no more of them than they need.
+//! While few new blocks of a tree are reused, the blocks of its point reads [bypass](Cache::bypass)
+//! the small queue and become ghosts at once. Their readers then unpack only what they need. This
+//! happens under uniform reads of a data set many times the size of the cache.
 //!
-//! Each tree has a floor: while it holds less, nothing of it goes for the sake of others, however hot they are. All floors
-//! together are a part of the budget ([`FLOORS_PART`]), so the rest goes where it is used most. And it has a ceiling
-//! ([`CEILING_PERCENT`]): what it holds above that is only lent, and gets no further round in the main queue, however hot, while room is made for another tree.
+//! Each tree has a floor. While a tree holds less, the cache evicts none of its entries for other
+//! trees, however hot those are. The floors add up to a fraction of the budget ([`FLOORS_PART`]),
+//! and the rest goes where it is used most. Each tree also has a ceiling ([`CEILING_PERCENT`]).
+//! While the cache makes room for another tree, entries above the ceiling get no further round in
+//! the main queue, however hot they are.
 //!
-//! Of a cache that is full, the [row cache](crate::row_cache) has as much as it earns, and none of what floors and metas need.
-//! Of a cache that is not full, it also borrows the [unused memory](lending).
+//! In a full cache, the [row cache](crate::row_cache) gets as much memory as its hits justify, but
+//! none that floors and metas need. Otherwise it also borrows the [unused memory](lending).
 //!
-//! A hit costs no lookup: what is cached hangs where it is used ([`Held`]), blocks at their meta, metas at their
-//! partition, values at their blob file. The cache itself keeps the books, and takes away what has to go.
+//! A hit needs no lookup, because each item is attached to its user ([`Held`]): a block to its
+//! meta, a meta to its partition, and a value to its blob file. The cache does the accounting and
+//! evicts.
 //!
-//! Invariants: the bytes of all entries are at most the budget, save what a single insertion could not make room for
-//! (then it is not cached); something is held exactly as long as the cache has an entry for it.
+//! Invariants:
+//! - The entries total at most the budget. An item for which an insertion cannot make room is not
+//!   cached.
+//! - An item is held exactly as long as the cache has an entry for it.
 
 mod ghosts;
 mod lending;

@@ -1,8 +1,9 @@
-//! Compaction: what may go goes, and a key is found in fewer places.
+//! Compaction: merges tables, so that obsolete versions are dropped and a read checks fewer tables.
 //!
-//! [`shape`] says what there is and how large it should be, [`pick`] chooses, [`merge`] reads, [`rules`] decide which versions
-//! stay, [`cuts`] where a table ends. A job reads immutable files and writes new
-//! ones; the tree changes only by the one edit that installs its result.
+//! [`shape`] describes the levels and their target sizes, and [`pick`] chooses the inputs.
+//! [`merge`] reads them, [`rules`] decides which versions stay, and [`cuts`] decides where an
+//! output table ends. A job reads immutable files and writes new ones. The tree changes only
+//! through the one edit that installs the result.
 
 mod cuts;
 mod merge;

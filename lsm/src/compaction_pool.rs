@@ -1,11 +1,15 @@
-//! What the engines of a process share: their [I/O tokens](crate::tokens), and the time of those that are idle.
+//! The compaction pool: the engines of a process share their [I/O tokens](crate::tokens), their
+//! write pacing and their idle time.
 //!
-//! An engine that has a compaction to do hires idle ones, and lends each a [`Job`]. They read files that never change, write new ones
-//! that no manifest names, and answer which these are. Only the owner of the tree makes them count.
+//! An engine with a compaction to run reserves idle engines ([`Member::hire`]) and offloads a
+//! [`Job`] to each ([`Member::lend`]). The helpers read immutable files, write new files that no
+//! manifest names, and return the list of those files. Only the owner of the tree installs them.
 //!
 //! Idle engines also run pure computations for the others: see [`offload`].
 //!
-//! Invariants: an engine is hired by one other at a time; every loan is answered, unless the process ends.
+//! Invariants:
+//! - An engine is reserved by at most one other engine at a time.
+//! - Every offloaded job ([`Loan`]) is answered, unless the process ends.
 
 mod offload;
 
@@ -21,15 +25,16 @@ use crate::tokens::Clocks;
 use crate::tree::{Files, Job};
 use crate::write_pacing::WritePacing;
 
-/// A thread is busy that worked for others for so many microseconds …
+/// A thread is busy if it spends this many microseconds on foreground work …
 const BUSY_MICROS: u64 = 10_000;
-/// … within so many milliseconds …
+/// … within this many milliseconds, …
 const WINDOW_MILLIS: u64 = 100;
-/// … and counts as such for so many more.
+/// … and it then counts as busy for this many milliseconds.
 const BUSY_MILLIS: u64 = 500;
 
-/// Engines on threads of one process, whose disks begin at the same directory and whose clocks are the same: see
-/// [`Engine::join`](crate::Engine::join). Clones share it.
+/// A set of engines that run compactions for each other: see [`Engine::join`](crate::Engine::join).
+/// The engines must run in one process, and use the same root directory and clock. Clones refer to
+/// the same pool.
 #[derive(Clone)]
 pub struct CompactionPool(Arc<Shared>);
 
@@ -39,7 +44,8 @@ struct Shared {
     write_pacing: Mutex<WritePacing>,
 }
 
-/// What the others know of an engine. Each looks at its own in every turn, so no two share a cache line.
+/// The state of an engine that the other engines see. Each engine reads its own seat in every turn,
+/// so no two seats share a cache line.
 #[derive(Default)]
 #[repr(align(128))]
 struct Seat {
@@ -54,7 +60,7 @@ struct Seat {
     jobs: offload::Jobs,
 }
 
-/// A job in the hands of another engine.
+/// A job that is offloaded to another engine.
 pub(crate) struct Loan {
     pub job: Job,
     lender: usize,
@@ -86,7 +92,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// An engine's part in its crew.
+/// An engine's membership in its compaction pool.
 pub(crate) struct Member {
     compaction_pool: CompactionPool,
     number: usize,
@@ -196,7 +202,7 @@ impl Member {
     }
 
     fn tell(&self, other: usize) {
-        // Who finds it set leaves the waking to who has set it.
+        // If the flag is already set, the engine that set it does the waking.
         if !self.compaction_pool.0.seats[other].has_news.swap(true, Ordering::Release) {
             self.to_wake.borrow_mut().push(other);
         }

@@ -256,11 +256,12 @@ impl Engine {
         }
     }
 
-    /// Becomes the engine with this `number` in a crew, once. From then on others wait for it: its owner tells of
-    /// [its work](Engine::note_work), [wakes them](Engine::next_to_wake), and runs its tasks until the process ends.
+    /// Joins a compaction pool as the engine with this `number`. Call it once. Other engines then
+    /// depend on this one, so its owner must [report its work](Engine::note_work),
+    /// [wake them](Engine::next_to_wake), and run its tasks until the process ends.
     ///
     /// # Panics
-    /// When the crew has no such number.
+    /// When the pool has no such number.
     pub fn join(&self, compaction_pool: &CompactionPool, number: usize) {
         self.shared.member.replace(Rc::new(Member::new(compaction_pool.clone(), number)));
     }
@@ -284,7 +285,8 @@ impl Engine {
         self.shared.stop_helping()
     }
 
-    /// An engine of the crew whose [`Engine::tick`] is needed now. Ask until there is none whenever tasks have run.
+    /// The next engine of the compaction pool that needs an [`Engine::tick`] now. After running
+    /// tasks, call this until it returns `None`.
     #[must_use]
     pub fn next_to_wake(&self) -> Option<usize> {
         self.shared.member().next_to_wake()
@@ -310,8 +312,8 @@ impl Engine {
         self.shared.tokens.bytes_per_second.set(bytes);
     }
 
-    /// The log of this engine's owner has written so many bytes in all. While that rises by 256 KiB to 16 MiB a second, tables are written in
-    /// small synced pieces, with pauses.
+    /// Reports the total bytes that the owner's log has written. While the log writes between 256
+    /// KiB and 16 MiB per second, tables are written in small pieces, each synced at once.
     #[inline]
     pub fn note_log_bytes(&self, bytes: u64) {
         self.shared.follow_tokens(IoClass::Log, bytes);
@@ -427,7 +429,7 @@ impl Engine {
 }
 
 impl EngineShared {
-    /// Its part in its crew, which may be one of itself alone.
+    /// The engine's membership in its compaction pool, which may have no other engine.
     pub fn member(&self) -> Rc<Member> {
         self.member.borrow().clone()
     }

@@ -55,7 +55,7 @@ pub enum Flaw {
     Overlap,
     /// A manifest removes a table that is not there, or adds one that is: its number is `found`.
     Table,
-    /// The boundary goes back: from the entry `expected` to the entry `found`, or to a lower term.
+    /// The flush point moves back: from entry `expected` to entry `found`, or to a lower term.
     FlushPoint,
     /// The order of rows in a table.
     Order,

@@ -1,11 +1,12 @@
-//! How far the rows of a tree reach in the log of its group.
+//! The flush point: the position in a group's log up to which the tree's rows are flushed.
 
 use bytes::Bytes;
 use pinion_wal::{LogIndex, Term};
 
-/// The entry after which the rows of a tree stand, and the replicated state at that entry.
+/// The last log entry whose rows a flush includes, and the replicated state at that entry.
 ///
-/// A flush installs it together with the tables: replay starts right after it, on exactly this state.
+/// A flush installs it together with the tables. Replay starts at the next entry, from exactly this
+/// state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FlushPoint {
     /// The last entry whose rows are contained; zero for a fresh tree.

@@ -1,25 +1,30 @@
-//! Rows on disk: trees of versioned rows, and the block cache.
+//! The LSM storage engine: trees of versioned rows on disk, and their block cache. A *row* is one
+//! version of a key with its value.
 //!
-//! Read first: [`Engine`] (what the trees of a core share), [`Tree`] (the rows of one group) and [`Cache`].
+//! Read first: [`Engine`] (what the trees of a core share), [`Tree`] (the rows of one group) and
+//! [`Cache`]. A [`FlushPoint`] is the log position up to which a tree's rows are flushed.
 //!
-//! Ranges come and go as a whole, at an entry of the log: [`Tree::excise`] takes one out, and [`Tree::ingest`] puts in its place what a
-//! [checkpoint](Tree::checkpoint) of another tree holds. [`Tree::set_guards`] names where ranges may part one day.
+//! A tree adds or removes a whole key range at one log entry. [`Tree::excise`] removes a range, and
+//! [`Tree::ingest`] replaces one with the contents of another tree's
+//! [checkpoint](Tree::checkpoint). [`Tree::set_guards`] names the keys at which ranges may split
+//! later.
 //!
-//! This crate knows no Raft, no socket, ring or thread. It reads no clock and draws no randomness; everything belongs
-//! to one core and stays on its thread.
+//! Threading: an engine, its trees and its cache belong to one core and stay on its thread. Engines
+//! cooperate across threads through a [`CompactionPool`]. This crate starts no thread, reads no
+//! clock and draws no random number. It knows nothing of Raft, sockets or io_uring.
 //!
 //! | invariant | where |
 //! |---|---|
-//! | versions of a key are put in the order of their timestamps, so a newer place holds newer versions | [`Tree::put`] |
-//! | a memtable holds exactly the entries between two boundaries; one edit installs its tables and its boundary | `tree::jobs` |
-//! | a file is whole and durable, name included, before an edit names it | `tree::output` |
-//! | whoever reads pins a set of memtables and tables; files go when nobody holds them | `version` |
-//! | no byte is used before its checksum, bound to file and offset, was verified | `table::envelope` |
-//! | a checkpoint is there as a whole or not at all, and shares no name with its tree | `tree::checkpoint` |
-//! | what is excised is gone for new reads at once, and for a replay with the boundary | `tree::excise` |
-//! | a file from elsewhere is whole, and verified, before an edit names it | `tree::ingest` |
+//! | versions of a key are put in timestamp order, so a newer memtable or table holds newer versions | [`Tree::put`] |
+//! | a memtable holds exactly the entries between two flush points; one edit installs its tables and its flush point | `tree::jobs` |
+//! | a file and its name are complete and durable before an edit names it | `tree::output` |
+//! | a reader pins a set of memtables and tables; a file is removed only when nothing holds it | `version` |
+//! | no byte is used before its checksum, bound to file and offset, is verified | `table::envelope` |
+//! | a checkpoint exists completely or not at all, and shares no name with its tree | `tree::checkpoint` |
+//! | an excision applies to new reads at once, and to a replay once its flush point is durable | `tree::excise` |
+//! | an ingested file is complete and verified before an edit names it | `tree::ingest` |
 //! | a cached row is the newest version of its key in the tables | `tree::cached` |
-//! | versions go by the applied safe point and by what the owner declared dead, by nothing else | `compact::rules` |
+//! | only the applied safe point and the owner's declarations of dead data drop versions | `compact::rules` |
 //!
 //! The bytes are described in `FORMAT.md`.
 //!
@@ -88,20 +93,25 @@
 //!
 //! | when | what |
 //! |---|---|
-//! | before the start | sees to it that no other process uses the directory, and that many files may be open: every table and blob file stays so |
-//! | at the start | calls [`Engine::remove_leftovers`], opens its trees, puts again what its log holds behind the [`FlushPoint`] of each, and names the safe point again: it is not stored |
-//! | before it admits a write | asks [`Tree::room`]; the put itself refuses nothing |
-//! | every turn | calls [`Engine::tick`], runs the tasks and drives the disk: flushes and compactions run there |
-//! | other threads have engines, too | may let them [join](Engine::join) a [`CompactionPool`], in which idle ones compact for the others |
-//! | [`Options::disk_bytes_per_second`] is to cover its log and its copies, too | calls [`Engine::note_log_bytes`] every turn, and awaits [`Tree::take_snapshot_tokens`] |
-//! | [`Tree::should_seal`] | calls [`Tree::seal`] between two entries of its log |
-//! | [`Tree::flushed`] has reached an entry | may drop its log up to there: so far rows are durable, and no further |
-//! | [`Tree::flush_state`] is paused | makes room on the disk, or repairs it: the flush is tried again by itself |
-//! | nobody reads below a timestamp any more | says so with [`Tree::set_safe_point`]: compactions drop what only such reads could see. Without this, [`Tree::set_drop_below`] or [`Tree::excise`] every version stays |
-//! | [`Engine::poisoned`] tells a reason | ends the process: reads are served still, but nothing is written any more. The next open finds every row up to the last boundary that was flushed |
+//! | before the start | ensures that no other process uses the directory, and raises the limit of open files: every table and blob file stays open |
+//! | at the start | calls [`Engine::remove_leftovers`], opens its trees, replays its log after each tree's [`FlushPoint`], and sets the safe point again, which is not stored |
+//! | before it admits a write | checks [`Tree::room`]; the put itself refuses nothing |
+//! | every turn | calls [`Engine::tick`], runs the tasks (flushes and compactions) and drives the disk |
+//! | other threads have engines too | may let them [join](Engine::join) a [`CompactionPool`], in which idle engines compact for the others |
+//! | [`Options::disk_bytes_per_second`] must also cover its log and its copies | calls [`Engine::note_log_bytes`] every turn, and awaits [`Tree::take_snapshot_tokens`] |
+//! | [`Tree::should_seal`] is true | calls [`Tree::seal`] between two entries of its log |
+//! | [`Tree::flushed`] has reached an entry | may truncate its log up to that entry; later rows are not durable in the tree |
+//! | [`Tree::flush_state`] is paused | frees disk space or repairs the disk; the tree retries the flush |
+//! | no reader needs data below a timestamp | calls [`Tree::set_safe_point`], so that compactions drop what only such reads could see |
+//! | [`Engine::poisoned`] returns a reason | ends the process; the engine still serves reads, but writes nothing |
 //!
-//! Memory has two budgets: [`Options::memtable_bytes_max`] for rows that are not in tables, and that of the [`Cache`]. Beside them a
-//! flush holds a few rows, and a compaction one of each table that it merges.
+//! A tree keeps every version unless the owner calls [`Tree::set_safe_point`],
+//! [`Tree::set_drop_below`] or [`Tree::excise`]. After an engine is poisoned, the next open finds
+//! every row up to the last durable flush point.
+//!
+//! Memory has two budgets: [`Options::memtable_bytes_max`] for rows that are not in tables, and the
+//! budget of the [`Cache`]. In addition, a flush holds a few rows, and a compaction holds one row
+//! of each table that it merges.
 
 mod backlog;
 mod blob;

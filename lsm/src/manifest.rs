@@ -1,8 +1,9 @@
-//! The manifest of a tree: which tables it consists of, and how far they reach in the log.
+//! The manifest of a tree: the durable record of its tables and its flush point.
 //!
-//! A manifest is a log of [edits](edit) in [stamped sectors](sector). The file `CURRENT` names the one that counts; it
-//! is replaced by a rename. Files are created under new numbers, written and synced, and their names made durable,
-//! before an edit or `CURRENT` names them. An edit is durable before the tree acts on it.
+//! A manifest is a log of [edits](edit) in [stamped sectors](sector). The file `CURRENT` names the
+//! valid manifest, and is replaced by a rename. A new file gets a new number. Its contents and its
+//! name are durable before an edit or `CURRENT` names it. An edit is durable before the tree acts
+//! on it.
 
 mod edit;
 mod sealed;

@@ -1,11 +1,14 @@
-//! The rows that are not in tables yet: one writer, built for few dependent cache misses.
+//! The memtable: the rows that are not in tables yet. It has one writer, and is designed for few
+//! dependent cache misses.
 //!
-//! Entries lie in an [arena](arena) on huge pages; a [hash index](points) finds the newest version of a key in two
-//! misses (slot, entry), which [`Memtable::prefetch_slot`] and [`Memtable::prefetch_entry`] overlap for a batch; an
-//! [ordered index](order) serves cursors and the flush and sees new keys only.
+//! Entries are stored in an [arena](arena) on huge pages. A [hash index](points) finds the newest
+//! version of a key with 2 misses (slot, entry). [`Memtable::prefetch_slot`] and
+//! [`Memtable::prefetch_entry`] overlap these misses across a batch. An [ordered index](order)
+//! serves cursors and the flush, and is updated only for new keys.
 //!
-//! Measured by `examples/points.rs` on a shared two-core AMD EPYC virtual machine, 22 November 2026, while other work ran
-//! (CPU time of the thread): a million keys of 28 bytes with values of 128, uniform; 15 ns of each figure make the key.
+//! `examples/points.rs` measured the following thread CPU times on a shared 2-core AMD EPYC virtual
+//! machine, on 22 November 2026, while other work ran. It used 1 million uniformly chosen keys of
+//! 28 bytes with values of 128 bytes. Each figure includes 15 ns to generate the key.
 //!
 //! | operation | ns |
 //! |---|---|
@@ -15,8 +18,11 @@
 //! | put over an old key, prefetched by 16 | 623 |
 //! | put of a new key, one by one, page faults included | 1240 |
 //!
-//! Invariants: the versions of a key fall in timestamp from the newest to the first; every key is in both indexes;
-//! entries never move while the memtable lives, and only the newest entry of a key is ever overwritten.
+//! Invariants:
+//! - The versions of a key are linked from the newest timestamp to the oldest.
+//! - Every key is in both indexes.
+//! - Entries never move while the memtable lives.
+//! - Only the newest entry of a key is ever overwritten.
 
 mod arena;
 mod cursor;
@@ -41,7 +47,7 @@ use crate::slab::Slab;
 /// The least and the most room that a value gets after it has outgrown its entry.
 const SPARE_BYTES: [usize; 2] = [64, 512];
 
-/// See the module page.
+/// An in-memory buffer of unflushed rows, indexed by hash and by key order.
 pub(crate) struct Memtable {
     inner: RefCell<Inner>,
     /// Bytes of all memtables in the budget, and how many of them are this one's.

@@ -46,9 +46,10 @@ pub struct Options {
     pub filter_bits: usize,
     /// The same of the tables that get [`Options::compression_last`].
     pub filter_bits_last: usize,
-    /// Bytes that all engines of a crew and their logs read and write in a second; 0: as many as they can. Each [class](crate::IoClass) gets
-    /// what the higher ones leave, and at least a request in 200 ms. Log and reads never wait; flushes and compactions take more when they
-    /// fall behind. Beside them the log's writes take longer, the more so the more they write.
+    /// The bytes per second that all engines of a compaction pool and their logs may read and
+    /// write; 0 means no limit. Each [class](crate::IoClass) gets what the higher classes leave,
+    /// and at least one request per 200 ms. The log and reads never wait. Flushes and compactions
+    /// exceed the rate when they lag. The more they write, the longer the log's writes take.
     pub disk_bytes_per_second: u64,
     /// Bytes of tables that are read again in a second, to find damage; 0: none.
     pub scrub_bytes_per_second: u64,

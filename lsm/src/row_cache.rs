@@ -1,11 +1,14 @@
-//! The row cache: single short rows of tables, within the budget of the [block cache](crate::cache).
+//! The row cache: single short rows of tables, within the budget of the
+//! [block cache](crate::cache).
 //!
-//! Popular keys lie scattered, and each keeps a block of some thirty rows cached. Once the block cache is full, it therefore gives
-//! pages to this one, for as long as a byte earns more here: hits of the rows that would go next are held against the hits of
-//! blocks. Reads without favourites, and those of neighbours, leave it at its least size.
+//! Popular keys are scattered, and each keeps a block of about 30 rows cached. A full block cache
+//! therefore gives pages to the row cache while a byte yields more hits here. To decide, it
+//! compares the hits of the rows next in line for eviction with the hits of blocks. Uniform reads
+//! and reads of neighbouring keys leave the row cache at its minimum size.
 //!
-//! Pages are the buckets of a hash table that grows and shrinks by one at a time (Litwin: "Linear Hashing", VLDB 1980). What a row
-//! says, and what keeps that true, is the business of its tree: `tree::cached`.
+//! The pages are the buckets of a hash table that grows and shrinks by one bucket at a time
+//! (Litwin: "Linear Hashing", VLDB 1980). The tree defines what a cached row means and keeps it
+//! valid: see `tree::cached`.
 
 mod page;
 
@@ -63,7 +66,7 @@ pub(crate) struct Balance {
     pub read_bytes: usize,
 }
 
-/// See the module page.
+/// A linear hash table of cached rows, with one page per bucket.
 #[derive(Default)]
 pub(crate) struct RowCache {
     pages: RefCell<Vec<Page>>,

@@ -1,4 +1,4 @@
-//! Waiting inside tasks: one at a time, as many as fit a bound, and until a point in time.
+//! Waiting primitives for tasks: a binary semaphore, a semaphore that counts bytes, and a timer.
 
 use std::cell::{Cell as StdCell, RefCell};
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ pub(crate) struct Semaphore {
     left: Signal,
 }
 
-/// Leaves the gate when dropped.
+/// Releases the semaphore when dropped.
 pub(crate) struct Inside<'a>(&'a Semaphore);
 
 impl Semaphore {
@@ -34,7 +34,8 @@ impl Drop for Inside<'_> {
     }
 }
 
-/// Lets tasks in, first come, first served, while the bytes they hold together stay within a bound. One alone may hold more.
+/// Admits tasks in FIFO order while the bytes that they hold stay within a limit. A sole holder may
+/// exceed the limit.
 #[derive(Clone)]
 pub(crate) struct ByteSemaphore(Rc<Bounded>);
 
@@ -44,7 +45,7 @@ struct Bounded {
     queue: RefCell<VecDeque<Rc<Ticket>>>,
 }
 
-/// The place of a task in the queue of a [`ByteSemaphore`].
+/// A task's entry in the queue of a [`ByteSemaphore`].
 struct Ticket {
     bytes: usize,
     held: RefCell<Option<HeldBytes>>,
@@ -101,7 +102,7 @@ impl ByteSemaphore {
             }
             let ticket = queue.pop_front().expect("it was seen");
             drop(queue);
-            // A task that is gone needs no place.
+            // Skip the ticket of a task that was dropped.
             if Rc::strong_count(&ticket) > 1 {
                 *ticket.held.borrow_mut() = Some(self.hold(bytes));
                 ticket.called.notify();

@@ -1,9 +1,12 @@
-//! Tables: sorted files that never change.
+//! Tables: immutable files of sorted rows.
 //!
-//! A file is [partitions](partition) of data blocks, a filter and an index each, their directory, zeros, and a footer that ends it on a multiple of 4 KiB. Every block
-//! stands in an [envelope] whose checksum is bound to tree, file number and offset. What the
-//! manifest says about a table ([`TableInfo`]) suffices to choose it; footer and directory are read at first use and stay,
-//! index and filter of a partition ([`Meta`]) are cached like blocks, but favoured.
+//! A file consists of [partitions](partition), their directory, zero padding, and a footer that
+//! ends on a multiple of 4 KiB. Each partition has data blocks, a filter and an index. Every block
+//! is stored in an [envelope] whose checksum is bound to the tree, the file number and the offset.
+//!
+//! The manifest's record of a table ([`TableInfo`]) is enough to select it. The footer and the
+//! directory are read at first use and stay in memory. The index and filter of a partition
+//! ([`Meta`]) are cached like blocks, but with priority.
 
 mod ahead;
 pub(crate) mod block;

@@ -1,9 +1,12 @@
-//! I/O tokens: one rate of bytes for all that the engines of a [crew](crate::CompactionPool) and their logs read and write, spent by rank.
+//! I/O tokens: one byte rate, shared by priority, for all that the engines of a
+//! [compaction pool](crate::CompactionPool) and their logs read and write.
 //!
-//! A durable write of the log waits until the disk has stored what came before it, whoever wrote that: on a disk of 300 MB/s it takes
-//! 0.4 ms alone, 1.3 ms beside 100 MB/s, and 8 ms beside as much as the disk takes. So each [class](IoClass) gets what those above it leave of
-//! [`Options::disk_bytes_per_second`](crate::Options::disk_bytes_per_second). Each has a clock that says when it may go on; what it takes
-//! moves its own clock and all lower ones (Zhang: "Virtual Clock", SIGCOMM 1990).
+//! A durable log write waits until the disk has stored all earlier writes, from any writer. On a
+//! disk of 300 MB/s it takes 0.4 ms alone, 1.3 ms beside 100 MB/s, and 8 ms when the disk is
+//! saturated. So each [class](IoClass) gets what the higher classes leave of
+//! [`Options::disk_bytes_per_second`](crate::Options::disk_bytes_per_second). Each class has a
+//! virtual clock that says when it may proceed. Taking tokens advances that clock and the clocks of
+//! all lower classes (Zhang: "Virtual Clock", SIGCOMM 1990).
 //!
 //! | so that | the rate is exceeded |
 //! |---|---|
@@ -69,7 +72,7 @@ impl Slack {
     }
 }
 
-/// The clocks of a crew.
+/// The virtual clocks of a compaction pool, one per I/O class.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks([Clock; CLASSES]);
 

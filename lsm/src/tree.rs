@@ -1,4 +1,4 @@
-//! A tree: the versioned rows of one group.
+//! An LSM tree: the memtables and tables that hold the versioned rows of one group.
 
 mod author;
 mod blobs;
@@ -132,7 +132,8 @@ struct Memtables {
 struct Sealed {
     memtable: Rc<Memtable>,
     flush_point: FlushPoint,
-    /// Keys that left the tree at the boundary: what this memtable and everything older has of them is gone.
+    /// The keys excised at the flush point. Their rows in this memtable and in all older data are
+    /// deleted.
     excised: Option<Rc<Excision>>,
 }
 
@@ -489,8 +490,9 @@ impl Tree {
         Cursor::new(sources, range, at, self.shared.engine.spawner.clone())
     }
 
-    /// Ends the active memtable at an entry boundary: it holds exactly the rows after the previous boundary up to
-    /// `flush_point`. Its flush then runs in the background, after those sealed before.
+    /// Seals the active memtable between two log entries. It holds exactly the rows after the
+    /// previous flush point, up to `flush_point`. Its flush runs in the background, after those of
+    /// the memtables sealed earlier.
     ///
     /// # Panics
     /// When `flush_point` lies before the previous one.
@@ -565,7 +567,7 @@ impl Tree {
         self.shared.memtable_bytes()
     }
 
-    /// Whether the active memtable has grown enough to be sealed at the next entry boundary.
+    /// Whether the active memtable is large enough to be sealed before the next log entry.
     #[must_use]
     pub fn should_seal(&self) -> bool {
         let (memtables, engine) = (self.shared.memtables.borrow(), &self.shared.engine);

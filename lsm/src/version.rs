@@ -69,7 +69,8 @@ impl Version {
         version
     }
 
-    /// The invariants of the module page that can be checked without reading.
+    /// Asserts that level 0 is ordered newest first, and that each deeper level is sorted and
+    /// disjoint.
     pub fn check(&self) {
         let is_apart = |a: &Rc<Table>, b: &Rc<Table>| a.info.ends_before(&b.info.min);
         assert!(self.levels[0].is_sorted_by(|a, b| {

@@ -1,8 +1,8 @@
-//! Blocks that are kept for the cache while their table is written.
+//! Cache warming: retains blocks for the cache while their table is written.
 //!
-//! A compaction replaces tables whose blocks are cached. If its result were not, every reader of hot rows would wait for the
-//! disk after it. So the blocks that hold hot rows are kept as they are
-//! built, at the expense of the cache, and take their place in it before the old tables go.
+//! A compaction replaces tables whose blocks are cached. Without warming, every reader of hot rows
+//! would then wait for the disk. So the writer retains the blocks with hot rows as it builds them,
+//! and charges them to the cache's budget. They enter the cache before the old tables are removed.
 
 use std::rc::Rc;
 
@@ -10,23 +10,25 @@ use crate::cache::{Cache, Reserved};
 use crate::table::block::{Block, RowSet};
 use crate::table::{BlockPlace, Table};
 
-/// A larger block, that of a large row, is not kept: memory for such comes and goes in pieces that fit few others.
+/// Larger blocks, which hold large rows, are not retained: their memory is hard to reuse.
 const BLOCK_BYTES_MAX: usize = 16 << 10;
 
-/// Nobody may ever read new rows: they are kept while the cache holds less than this part of its budget.
+/// New rows may never be read, so their blocks are retained only while the cache uses less than
+/// `1 / IDLE_PART` of its budget.
 const IDLE_PART: usize = 4;
 
-/// What readers are expected to want of a block.
+/// How likely readers are to need a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heat {
-    /// They used its rows: those that a flush writes in memory, those of a compaction in a cached block. These they asked for by key.
+    /// Readers used its rows: in the memtable for a flush, or in a cached block for a compaction.
+    /// The set holds the rows that they read by key.
     Hot(RowSet),
-    /// Nobody knows: it is kept, to be tried by readers, while the cache is nearly idle.
+    /// Unknown. The block is retained only while the cache is mostly empty.
     New,
     Cold,
 }
 
-/// The kept blocks of a table.
+/// The blocks of one table that are retained to warm the cache.
 #[derive(Default)]
 pub(crate) struct Kept(Vec<KeptBlock>);
 
@@ -39,7 +41,7 @@ struct KeptBlock {
 }
 
 impl Kept {
-    /// Keeps a block that was just built, if it is worth it and there is room.
+    /// Retains a newly built block if its heat justifies that and the cache has room.
     pub fn keep(&mut self, (at, raw): (BlockPlace, &[u8]), heat: Heat, cache: &Cache) {
         let is_wanted = match heat {
             Heat::Hot(_) => true,
@@ -67,7 +69,7 @@ impl Kept {
     pub async fn settle(self, table: &Rc<Table>) {
         let mut blocks = self.0.into_iter().peekable();
         while let Some(partition) = blocks.peek().map(|kept| kept.at.partition) {
-            // Where the disk fails, who reads the table is told.
+            // Ignore a disk error here: readers of the table report it.
             let Ok(meta) = table.cached_meta(partition).await else { return };
             while let Some(KeptBlock { at, block, place, hot }) =
                 blocks.next_if(|kept| kept.at.partition == partition)

@@ -1,14 +1,17 @@
-//! Tact: beside a log that writes little, flushes and compactions leave little on the disk that is not synced.
+//! Background write pacing: under light WAL traffic, flushes and compactions sync every 64 KiB, so
+//! that WAL syncs do not queue behind large writes.
 //!
-//! A durable write waits until the disk has stored all that came before it: 0.06 ms alone, 0.6 ms behind 256 KiB of a table, and large
-//! writes made its p99 four times as long. So tables are then written in [small pieces](PIECE_BYTES), each synced at once, and the writers
-//! of a crew take turns. They do not pause: p99 is that of a write which meets one piece, whether a quarter of them do or all.
+//! A durable write waits until the disk has stored all earlier writes. It takes 0.06 ms alone and
+//! 0.6 ms after 256 KiB of a table. Large writes made its p99 latency 4 times as long. With pacing,
+//! tables are written in [small pieces](PIECE_BYTES), each synced at once, and the writers of a
+//! compaction pool take turns. They do not pause between pieces: the p99 is that of a write which
+//! waits for one piece, whether a quarter of the writes do so or all.
 //!
-//! | there is no tact | because |
+//! | pacing is off | because |
 //! |---|---|
-//! | while the logs are nearly silent | hardly anybody waits |
-//! | while they write much | the background would fall behind at once, and their own syncs leave little unsynced |
-//! | with a large [`Backlog`] | writes would come to a halt |
+//! | while the logs are nearly idle | few writes wait |
+//! | under heavy log traffic | background work would lag at once, and the logs' own syncs leave little unsynced |
+//! | with a large [`Backlog`] | writes would stall |
 
 use pinion_io::Mono;
 
@@ -17,20 +20,22 @@ use crate::backlog::Backlog;
 /// Bytes of a table that are written and synced at once. On ext4 each piece brings two writes of metadata and a flush: with half as much
 /// compactions were a fifth slower and durable writes no faster, with twice as much their p99 rose.
 pub(crate) const PIECE_BYTES: usize = 64 << 10;
-/// Logs are in use for so many milliseconds after they were heard of, which is once in 16 flushes of one block.
+/// The logs count as active for this long after they report writes. A log reports once per 16
+/// flushes of one block.
 const IN_USE_MILLIS: u64 = 1_000;
-/// They write much from 4,000 such flushes in a second on, …
+/// Log traffic is heavy from this rate on, which is 4,000 such flushes per second.
 const MUCH_BYTES_PER_SECOND: u64 = 16 << 20;
-/// … which is measured in periods of so many milliseconds, …
+/// The period over which the log rate is measured.
 const PERIOD_MILLIS: u64 = 10;
-/// … and holds for so many more. The end of a burst is seen soon: that is when compactions have most to do.
+/// Traffic counts as heavy for this long after such a period. The time is short because compactions
+/// have the most to do right after a burst.
 const MUCH_MILLIS: u64 = 30;
-/// The largest backlog with tact.
+/// The largest backlog at which writes are paced.
 const BACKLOG_MAX: Backlog = Backlog(3);
-/// No piece counts as longer: a stall shall not be followed by long turns.
+/// Caps the measured time of a piece, so that a stall does not lengthen later turns.
 const PIECE_NANOS_MAX: u64 = 2_000_000;
 
-/// That of a crew.
+/// The pacing state that the engines of a compaction pool share.
 #[derive(Debug, Default)]
 pub(crate) struct WritePacing {
     in_use_until: Mono,
@@ -39,7 +44,8 @@ pub(crate) struct WritePacing {
     period: (Mono, u64),
     /// What it usually takes to write and sync a piece.
     piece_nanos: u64,
-    /// The last turn that was given: when it begins, and when it will be over. By rank a long flush would starve the compactions.
+    /// The start and end of the last turn that was granted. Turns are FIFO: with priorities, a long
+    /// flush would starve the compactions.
     last: (Mono, Mono),
 }
 
@@ -56,7 +62,7 @@ impl WritePacing {
         }
     }
 
-    /// When a piece may be written; `None`: anything may, now.
+    /// Returns the time at which the caller may write a piece, or `None` if pacing is off.
     pub fn take_turn(&mut self, now: Mono, backlog: Backlog) -> Option<Mono> {
         ((self.much_until..self.in_use_until).contains(&now) && backlog <= BACKLOG_MAX).then(|| {
             let at = self.last.1.max(now);
@@ -65,7 +71,7 @@ impl WritePacing {
         })
     }
 
-    /// The piece that was `begun` then is synced.
+    /// Records that the piece started at `begun` is synced.
     pub fn note_piece(&mut self, begun: Mono, now: Mono) {
         let nanos = now.nanos_since(begun).min(PIECE_NANOS_MAX);
         self.piece_nanos = self.piece_nanos - self.piece_nanos / 8 + nanos / 8;

@@ -1,8 +1,8 @@
 //! Reading blobs: each alone, with one read of the disk, or several at a time for a walk.
 //!
-//! Values are cached like blocks, because a value that is read again and again must not cost a read of the disk each time.
-//! But one value takes no more than a [64th](VALUE_PART) of the budget: a larger one goes around the cache, and pushes
-//! nothing out.
+//! Values are cached like blocks, so that repeated reads of a value do not each go to the disk. A
+//! value larger than 1/64 of the budget (`cache::VALUE_PART`) bypasses the cache and evicts
+//! nothing.
 
 use std::cell::{Cell as StdCell, RefCell};
 use std::rc::Rc;

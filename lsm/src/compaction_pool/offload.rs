@@ -1,4 +1,4 @@
-//! Runs pure computations on idle engines of the crew.
+//! Runs pure computations on idle engines of the compaction pool.
 //!
 //! Each engine has a queue of its own jobs. It hands the oldest job to an idle sibling, which then
 //! takes further jobs from that queue until the queue is empty or the sibling becomes busy. The
@@ -10,7 +10,8 @@
 //! | an engine helps one owner at a time | its `is_free` flag is the lock of its mailbox |
 //! | a helper wakes the owner whenever it ends or returns a job | the owner may be asleep |
 //!
-//! Lending one job at a time, as compactions do, would leave the helper idle until the owner's next turn.
+//! Offloading one job at a time, as compactions do, would leave the helper idle until the owner's
+//! next turn.
 
 use std::collections::VecDeque;
 use std::rc::Rc;

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | 1 tree | format version 4, creator version 4, tree 4: the first field of the first record |
 //! | 2 next number | 8: no file has this number or a higher one |
-//! | 3 boundary | index 8, term 8, state |
+//! | 3 boundary (the flush point) | index 8, term 8, state |
 //! | 4 table added | level 1, tree 4, number 8, bytes 8, hash 8, rows 8, tombstones 8, timestamps 8 + 8, first key 4 + n, last key 4 + n |
 //! | 5 table removed | number 8 |
 //! | 6 blob file added | number 8, then tree 4 and number 8 under which it was written, bytes of blobs 8, hash 8 |

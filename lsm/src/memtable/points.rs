@@ -30,7 +30,7 @@ struct Segment {
     depth: u32,
 }
 
-/// Where a key was found.
+/// The location at which the hash index found a key.
 #[derive(Clone, Copy)]
 pub(super) struct KeyLocation {
     segment: usize,

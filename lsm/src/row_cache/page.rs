@@ -47,7 +47,7 @@ impl Slot {
     }
 }
 
-/// See the module page. Rows are numbered from the oldest.
+/// One bucket of the row cache, stored as a slotted page. Rows are numbered from the oldest.
 pub struct Page(Piece);
 
 /// What a row takes of a page, in bytes.

@@ -14,7 +14,7 @@ use crate::format::FileNumber;
 /// Bytes of the longest read. From 128 KiB on the allocator would ask the kernel for each buffer.
 const SPAN_BYTES_MAX: u64 = 96 << 10;
 
-/// See the module page.
+/// The read-ahead state of one walk: its direction, its next read size and the buffered bytes.
 #[derive(Default)]
 pub(crate) struct ReadAhead {
     is_backward: bool,

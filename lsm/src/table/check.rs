@@ -40,7 +40,7 @@ struct Blocks {
     damaged: usize,
 }
 
-/// How far a check has come.
+/// The progress of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckProgress {
     /// So many bytes were read, and there may be more.

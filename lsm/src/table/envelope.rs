@@ -68,7 +68,7 @@ pub(crate) struct Scratch {
     bytes: Vec<u8>,
 }
 
-/// Where the bytes of an envelope are.
+/// The location of an envelope's bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct EnvelopeAddress<'a> {
     pub file: &'a str,

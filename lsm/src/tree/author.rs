@@ -10,7 +10,7 @@ use crate::ids::TreeId;
 use crate::options::Options;
 use crate::tokens::{IoClass, Slack};
 
-/// See the module page.
+/// The engine that writes the files of a flush or compaction, with the progress of that work.
 #[derive(Clone, Copy)]
 pub(super) struct Author<'a> {
     pub engine: &'a EngineShared,

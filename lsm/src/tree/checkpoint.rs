@@ -1,9 +1,10 @@
-//! Checkpoints: what the tables of a tree hold at its flushed boundary, in a directory of its own.
+//! Checkpoints: the contents of a tree's tables at its flush point, in a separate directory.
 //!
-//! The tables and blob files get second names there, beside a fresh manifest: no row is copied, and each side removes its own
-//! names only. All of it is made under a temporary name in the data directory, and durable before it is renamed, so a checkpoint is
-//! there as a whole or not at all. It goes the same way back. What an interruption leaves under the temporary name
-//! is removed by the next checkpoint of the tree, and when the tree is opened.
+//! The directory holds hard links to the tables and blob files, and a new manifest. No row is
+//! copied, and each side removes only its own links. The checkpoint is built under a temporary name
+//! in the data directory and is durable before it is renamed, so it exists completely or not at
+//! all. Removal takes the same steps in reverse. The tree's next checkpoint or open removes what an
+//! interruption left under the temporary name.
 
 use std::rc::Rc;
 
@@ -105,7 +106,7 @@ impl TreeShared {
     }
 
     /// Makes the directory `dir`, with the tree in it as its manifest has it now, all of it durable except its name.
-    /// Returns its boundary and its keys.
+    /// Returns its flush point and its encryption keys.
     async fn fill(&self, dir: &str) -> Result<(FlushPoint, Vec<FileKey>), CheckpointError> {
         let disk = &self.engine.disk;
         // Whoever holds the version keeps the names of its tables, which are linked here.

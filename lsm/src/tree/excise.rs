@@ -1,9 +1,11 @@
 //! Excision: a range of keys leaves a tree at once, whatever it holds.
 //!
-//! It belongs to an entry of the log, as rows do. The memtable is sealed there, and from the call on every new read passes by
-//! what is older under these keys. Memtables sealed before are flushed as they are, because a replay from their boundaries
-//! must find what was there. The edit that installs the flush of the excision's own memtable takes the range out of all tables:
-//! those within go, and those across an end become parts of their files. So the boundary says whether it has happened.
+//! An excision belongs to a log entry, as rows do. The tree seals the memtable at that entry, and
+//! every read that starts after the call skips older rows in the range. Memtables sealed earlier
+//! are flushed unchanged, because a replay from their flush points must find those rows. The edit
+//! that installs the flush of the excision's own memtable removes the range from all tables. It
+//! drops the tables inside the range, and narrows those that cross an end to parts of their files.
+//! The flush point therefore tells whether the excision is durable.
 //!
 //! No row is read or written for it. What a part leaves out of its file stays on the disk until a compaction replaces the last
 //! part.

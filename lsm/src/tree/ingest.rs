@@ -69,7 +69,8 @@ impl Tree {
     /// Like [`Tree::ingest`], for a checkpoint that was made on this disk. No row is read, so the time
     /// does not depend on the size. Reads and the scrubber find damage as in any other table.
     ///
-    /// `ranges_of` names the first key and the end of each range, given the boundary of the checkpoint.
+    /// `ranges_of` returns the first key and the end of each range, given the checkpoint's flush
+    /// point.
     /// The ranges must not overlap.
     ///
     /// # Errors
@@ -134,7 +135,8 @@ impl Ingestion {
     /// an [excision](Tree::excise) that leaves something there. Reads that begin after the call see it. It is durable, in one
     /// edit, once [`Tree::flushed`] has reached `flush_point`; until then a replay of the log has to ingest the checkpoint again.
     ///
-    /// A replica that takes over a whole checkpoint of its own group goes on from the [boundary](Ingestion::flush_point) of that.
+    /// A replica that ingests a whole checkpoint of its own group continues from the checkpoint's
+    /// [flush point](Ingestion::flush_point).
     ///
     /// # Panics
     /// When `flush_point` does not lie behind the previous one.

@@ -1,9 +1,9 @@
 //! Background work of a tree: flush, and the edit that installs its result and that of a compaction.
 //!
-//! A job writes new files and syncs them, names included, before the edit that names them. The edit is durable before
-//! the tree acts on it; only then do the log below the boundary and the replaced tables become superfluous. What fails
-//! before the edit is abandoned whole and built again; a failed edit poisons the engine, unless the disk was just full or too
-//! many files were open.
+//! A job writes new files and syncs them and their names before the edit that names them. The edit
+//! is durable before the tree acts on it. Only then are the replaced tables and the log up to the
+//! flush point obsolete. A job that fails before its edit is discarded and run again. A failed edit
+//! poisons the engine, unless the cause was a full disk or too many open files.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -208,7 +208,8 @@ impl TreeShared {
         self.put_in_force(edit, removed, added, then).await
     }
 
-    /// As `install`, of what a flush has written; the tables lose the keys that were excised at its boundary.
+    /// Like `install`, for the output of a flush. It also removes the keys that were excised at the
+    /// flush point from the tables.
     async fn install_flush(
         self: &Rc<Self>,
         mut edit: Edit,

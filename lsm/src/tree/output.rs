@@ -250,7 +250,9 @@ impl<'a> Writer<'a> {
         Ok(Self { author, path, file, writing: None, written: 0 })
     }
 
-    /// Writes the next `len` bytes, which `take` gives, when it is their turn: with [tact](crate::write_pacing), or while more rows come.
+    /// Writes the next `len` bytes, which `take` supplies, once it has the I/O tokens. Under
+    /// [write pacing](crate::write_pacing) it writes and syncs piece by piece. Otherwise the write
+    /// proceeds while the caller adds more rows.
     async fn write(&mut self, mut len: usize, mut take: impl FnMut(&mut [u8])) -> Result<(), DiskError> {
         let engine = self.author.engine;
         self.author.take_tokens(len).await;

@@ -1,5 +1,5 @@
-//! A sub-compaction: the rows of a span of keys, merged into new files. It is plain values, so that any engine of a
-//! [crew](crate::CompactionPool) may do it.
+//! A sub-compaction merges the rows of one key span into new files. It is described by plain
+//! values, so any engine of a [compaction pool](crate::CompactionPool) can run it.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ const CHARGED_BYTES: usize = 256 << 10;
 /// What a row counts beside its value.
 const ROW_BYTES: usize = 64;
 
-/// See the module page.
+/// The inputs and rules of one sub-compaction, in a form that another thread can run.
 pub(crate) struct Job {
     pub progress: Arc<Progress>,
     /// What it reads: tables, narrowed to its span, and their blob files.

@@ -1,6 +1,7 @@
-//! Slowing writes down while flushes or compactions are behind: a little at first, and more the less room is left.
+//! The write throttle: slows writes down while flushes or compactions lag.
 //!
-//! So a tree comes to take as much as they carry away, long before there is no room at all.
+//! The delay starts small and grows as the remaining room shrinks. The write rate of a tree thus
+//! converges on the rate of its background work, long before the tree runs out of room.
 
 use std::cell::Cell;
 
@@ -8,16 +9,17 @@ use pinion_io::Mono;
 
 use crate::semaphore::Timer;
 
-/// Bytes of rows a second that a tree takes when there has just come to be too little room.
+/// The allowed rate of row bytes when throttling begins.
 const BYTES_PER_SECOND_MAX: u64 = 64 << 20;
-/// However deep it is, the next rows are let in after this time: who waits is not refused.
+/// The longest wait, whatever the backlog: the throttle delays writes and never refuses them.
 const WAIT_MILLIS_MAX: u64 = 500;
-/// Nobody waits for less than this: rows come in batches.
+/// Shorter waits are skipped, because rows arrive in batches.
 const WAIT_NANOS_MIN: u64 = 1_000_000;
 
-/// Bytes of rows a second that a tree takes whose level 0 is deeper than it should be by `excess` runs, as one of so many `trees` whose compactions are
-/// behind, when `left` bytes are left of the
-/// last `quarter` of all memtables; `None` when nothing has to wait.
+/// The rate of row bytes that a tree may accept, or `None` if it is not throttled.
+///
+/// Level 0 has `excess` runs too many. `trees` counts the trees whose compactions lag. `left` bytes
+/// remain of the last `quarter` of the memtable budget.
 pub(super) fn bytes_per_second((excess, trees): (usize, usize), left: usize, quarter: usize) -> Option<u64> {
     let by_depth =
         excess.checked_sub(1).map(|more| (BYTES_PER_SECOND_MAX >> more.min(20)) / trees.max(1) as u64);
@@ -42,13 +44,13 @@ pub(super) struct WriteThrottle {
 }
 
 impl WriteThrottle {
-    /// Whether more rows have to wait, if only so many bytes of them may come in a second; then `timer` wants to be told the time until
-    /// which.
+    /// Whether further rows must wait to stay within `bytes_per_second`. If so, it sets a deadline
+    /// on `timer` for the end of the wait.
     pub fn holds(&self, row_bytes: usize, bytes_per_second: Option<u64>, timer: &Timer) -> bool {
         let now = timer.now();
         let seen = self.seen_bytes.replace(row_bytes);
         if let Some(held_at) = self.held_at.take() {
-            // Who comes later than it opened did not wait.
+            // Time after the end of the wait does not count.
             let nanos = self.paid_at.get().min(now).nanos_since(held_at);
             self.held_nanos.set(self.held_nanos.get() + nanos);
         }
@@ -74,7 +76,7 @@ impl WriteThrottle {
         holds
     }
 
-    /// For how long it held rows up, together.
+    /// The total time for which the throttle has delayed rows.
     pub fn held_nanos(&self) -> u64 {
         self.held_nanos.get()
     }

@@ -1,4 +1,4 @@
-//! Checkpoints of the tree under test, and what must hold of them.
+//! Takes checkpoints of the tree under test, and verifies them.
 
 use pinion_lsm::tree::checkpoint::UNFINISHED;
 use pinion_lsm::{Cache, CheckpointError, Engine, Ingestion, KeyRange};

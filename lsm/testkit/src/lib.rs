@@ -1,12 +1,19 @@
-//! Crash points, failing operations and damage, checked against a model.
+//! Test support for the LSM engine: checks a tree against a model under crashes, failed operations
+//! and damaged files. The server does not link this crate.
 //!
-//! A scripted [`Workload`] feeds a tree from a log that loses nothing. [`crash_points`] stops the disk after every
-//! operation, keeps of what was not synced what a [`Pattern`] says, recovers (and crashes again within the recovery),
-//! and checks: the tree opens; its boundary is one that was sealed, and not before one that was called durable; its
-//! tables hold exactly the rows up to the boundary; after replay every row is there, at every timestamp from the safe
-//! point on; checkpoints are there as they were answered, and hold exactly the rows up to their boundary.
-//! [`failing_operations`] lets the n-th operation fail, once or for ever. [`flipped_bytes`] damages every byte of every
-//! file.
+//! Start with [`Workload`] and [`crash_points`]. A simulation stays on one thread.
+//!
+//! A scripted [`Workload`] feeds a tree from a log that loses nothing. [`crash_points`] stops the
+//! disk after every operation, and a [`Pattern`] selects which unsynced data survives. It then
+//! recovers, crashes again during the recovery, and checks that:
+//! - The tree opens.
+//! - Its flush point was sealed, and is not before one that was reported durable.
+//! - Its tables hold exactly the rows up to the flush point.
+//! - After replay, every row is present at every timestamp from the safe point on.
+//! - Checkpoints exist as they were reported, and hold exactly the rows up to their flush points.
+//!
+//! [`failing_operations`] fails the n-th operation, once or permanently. [`flipped_bytes`] damages
+//! every byte of every file. [`random_operations`] runs seeded random operations.
 
 mod copies;
 mod model;

@@ -1,4 +1,4 @@
-//! What the rows of a tree must be: a map of versions, and the log that made it.
+//! The reference model of a tree: a map of versions, and the log that produced it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +64,7 @@ impl Model {
         self.excisions.insert(self.last_index(), (range, instead));
     }
 
-    /// The boundary after entry `index`: its term and state tell it from every other one.
+    /// The flush point at entry `index`. Its term and state distinguish it from every other one.
     pub fn flush_point(index: LogIndex) -> FlushPoint {
         let state = Bytes::from(format!("state after {index}").into_bytes());
         FlushPoint { index, term: Term(index.0 / 7 + 1), state }

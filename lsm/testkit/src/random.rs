@@ -1,7 +1,7 @@
 //! Random operations on a tree and its model, under any options.
 //!
-//! What is drawn depends on the seed and the model alone, never on what the tree does: under every [`Setting`] a seed
-//! stands for the same operations, and so for the same answers.
+//! The operations depend only on the seed and the model, never on what the tree does. A seed
+//! therefore yields the same operations and the same results under every [`Setting`].
 
 use pinion_lsm::{Cursor, KeyRange, Options, Timestamp};
 use pinion_testkit::disk::Faults;

@@ -1,4 +1,4 @@
-//! Short scripts that come to every kind of disk work.
+//! Short scripted workloads that together cover every kind of disk work.
 
 use pinion_lsm::Timestamp;
 

@@ -1,4 +1,4 @@
-//! A tree on a simulated disk, the log that feeds it, and what must hold of both.
+//! The test fixture: a tree on a simulated disk, the log that feeds it, and the checks on both.
 
 use std::cell::Cell as StdCell;
 use std::collections::BTreeMap;
@@ -71,17 +71,17 @@ pub(super) fn options(seed: u64) -> Options {
     }
 }
 
-/// See the module page.
+/// A tree under test, with its engine, its simulated disk and its reference model.
 pub(super) struct World {
     pub disk: Disk,
     pub sim: SimDisk,
     pub tasks: Tasks,
     pub engine: Engine,
-    /// Of its crew: it has no trees, and compacts for that one.
+    /// A second engine in the compaction pool. It has no trees, and compacts for `engine`.
     other: Engine,
     pub tree: Option<Tree>,
     pub model: Model,
-    /// The largest boundary that the tree called durable.
+    /// The index of the latest flush point that the tree reported durable.
     pub durable: LogIndex,
     /// Outlives changes of the tree: it is of no use then, and must do no harm.
     hint: Hint,
@@ -198,8 +198,8 @@ impl World {
         }
     }
 
-    /// Opens the tree and replays the log behind its boundary, after checking that the tables hold exactly what lies
-    /// before it.
+    /// Opens the tree, checks that its tables hold exactly the rows up to its flush point, and
+    /// replays the rest of the log.
     pub fn open(&mut self) -> Result<Result<(), OpenError>, Stop> {
         let flush_point = match self.open_unread()? {
             Ok(flush_point) => flush_point,

@@ -1,4 +1,4 @@
-//! Engines that compact for each other.
+//! Tests of the compaction pool, in which engines compact for each other.
 
 use pinion_io::Mono;
 use pinion_io::disk::OpKind;

@@ -21,7 +21,8 @@ fn check(name: &str, stride: u64, seeds: u64, run: impl Fn(Workload, u64, u64) -
     assert!(cases > 100, "{cases} cases");
 }
 
-/// D1, D4, D5, D8: whatever a crash leaves, the tree opens at a boundary that was sealed and holds exactly its rows.
+/// D1, D4, D5, D8: after any crash, the tree opens at a flush point that was sealed, and holds
+/// exactly the rows up to it.
 #[test]
 fn every_crash_point_recovers() {
     check("every_crash_point_recovers", 13, 1, crash_points);
