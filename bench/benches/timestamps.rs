@@ -1,4 +1,4 @@
-//! The word of the oracle: timestamps taken one by one and in ranges, by one thread and by two at once.
+//! Benchmarks the shared timestamp allocator: single timestamps and ranges, on 1 and 2 threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +8,7 @@ use pinion_io::Mono;
 use pinion_lsm::Timestamp;
 use pinion_shard::clock::{Anchor, Grant, Rate, TimestampAllocator};
 
-/// A word that may issue for the whole bench.
+/// An allocator whose grant lasts for the whole benchmark.
 fn allocator() -> TimestampAllocator {
     let allocator = TimestampAllocator::new();
     allocator.publish(Grant {

@@ -1,4 +1,4 @@
-//! Two servers under the same load, in turn: A B A B …, and the ratios of the pairs.
+//! Runs the same load on 2 servers alternately (A B A B …), and reports the ratios of the pairs.
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,

@@ -1,11 +1,14 @@
-//! What loads and measures a server.
+//! Load generators and benchmarks for a server and its parts.
 //!
-//! Figures mean something only as ratios of two programs measured side by side in one run on an idle machine; the
-//! workspace `bench/peers` does that. This package holds what both sides share: [`load`], a Redis client
-//! that runs closed loops (as fast as replies come) and open loops (at a fixed rate, with latencies from the moment a
-//! request was meant to be sent, so that a stalled server cannot hide its stalls).
+//! Start with [`load`], a Redis client. In a closed loop it sends as fast as replies arrive. In an
+//! open loop it sends at a fixed rate and measures latency from the scheduled send time, so that a
+//! server cannot hide its stalls.
 //!
-//! It is not part of a server: clocks, sockets and threads are its own.
+//! Figures are meaningful only as ratios of 2 programs, measured side by side in one run on an idle
+//! machine. The workspace `bench/peers` does that, and this crate holds the code that both sides
+//! share.
+//!
+//! The server does not link this crate, so it uses clocks, sockets and threads directly.
 
 pub mod arguments;
 pub mod background;

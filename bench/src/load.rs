@@ -1,14 +1,14 @@
-//! A Redis client for load: closed and open loops over many connections, a thread per core.
+//! A load generator for the Redis protocol, with many connections and one thread per core.
 //!
-//! * Closed loop: each connection sends `pipeline` operations, waits for all replies, sends the next; the measure is the
-//!   rate. An operation's latency counts from the moment before its requests are written.
-//! * Open loop (`--rate`): each request is due at a moment of its [schedule], whatever the server does; its latency counts
-//!   from then, so that a stalled server cannot hide its stalls.
+//! * Closed loop: each connection sends `pipeline` operations, and waits for all replies before it
+//!   sends more. The result is the rate. Latency counts from just before the requests are written.
+//! * Open loop (`--rate`): a [schedule] fixes when each request is due, whatever the server does.
+//!   Latency counts from that time, so that a server cannot hide its stalls.
+//! * Cluster mode: each connection becomes a client with a [connection to each owner](cluster) of
+//!   slots.
 //!
-//! * Cluster mode: each connection becomes a client with a [connection to each owner](cluster) of slots.
-//!
-//! What is sent comes from a [mix] of templates, keys from a [chooser](keys), lengths from [values]; each thread draws
-//! from streams of its own that follow from the seed.
+//! Requests come from a [mix] of templates, keys from a [chooser](keys), and lengths from [values].
+//! Each thread has its own random streams, which derive from the seed.
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,

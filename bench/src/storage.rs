@@ -1,6 +1,7 @@
-//! The rows alone, without a server: the well-known workloads on a tree, and beside other engines.
+//! Benchmarks the storage engine without a server, on the well-known workloads.
 //!
-//! One command line and one text of the work ([`work`]) serve all engines: the others live in `bench/peers`.
+//! All engines share one command line and the workload code in [`work`]. The adapters for other
+//! engines are in `bench/peers`.
 #![expect(clippy::disallowed_methods, reason = "writes pictures and starts the peers")]
 
 mod pinion;

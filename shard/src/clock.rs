@@ -1,8 +1,11 @@
-//! Time: one oracle hands out timestamps and says what time it is.
+//! The timestamp oracle, which issues timestamps and defines the cluster's time.
 //!
-//! The oracle is the leader of the clock group. It owns a replicated ceiling, which it renews long before it is reached, and
-//! may issue timestamps up to it while it holds its lease. On its own node every core takes ranges itself, by adding
-//! to the shared [`TimestampAllocator`]; lease and ceiling are checked in the turn that issues. Each other node asks for ranges, for all its cores.
+//! The oracle is the leader of the clock group. It owns a replicated ceiling, and renews it long
+//! before it is reached. While it holds its lease, it may issue timestamps up to the ceiling.
+//!
+//! On the oracle's node, every core takes ranges of timestamps from the shared
+//! [`TimestampAllocator`]. It checks the lease and the ceiling in the turn that issues them. Each
+//! other node requests ranges for all its cores.
 //!
 //! | invariant | requirement |
 //! |---|---|

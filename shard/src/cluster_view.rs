@@ -1,4 +1,4 @@
-//! What the cores of a node share about the cluster: its members, their liveness and the catalog.
+//! The cluster view that the cores of a node share: the members, their liveness and the catalog.
 
 pub mod accounts;
 pub(crate) mod board;
@@ -37,7 +37,7 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// A register with a first list.
+    /// Creates a view with the initial member list.
     #[must_use]
     pub fn new(members: Members) -> Self {
         Self {

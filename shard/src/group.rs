@@ -138,7 +138,7 @@ pub struct Group {
     pub is_set_up: bool,
     /// The log has no `Adopt` after this entry.
     pub last_adoption: LogIndex,
-    /// Of a replica that is not sound: who was heard to lead, and when.
+    /// For an unhealthy replica: the last leader that it heard of, and when.
     pub overheard: Option<(Led, Mono)>,
     /// What the leader said last, if that was that this member has no replica.
     pub outside: Option<Box<Notice>>,
@@ -618,7 +618,7 @@ impl Group {
         self.waiting.tidy();
     }
 
-    /// Executes the invariants of the module page.
+    /// Asserts the invariants of the group and of its Raft node.
     ///
     /// # Panics
     /// When one is broken.

@@ -484,7 +484,7 @@ impl Groups {
         &self.env.spawner
     }
 
-    /// The timestamp word of the node.
+    /// The shared timestamp allocator of the node.
     #[must_use]
     pub fn allocator(&self) -> &TimestampAllocator {
         &self.env.allocator

@@ -1,7 +1,10 @@
 //! The Raft groups of a core: replication, timestamps, snapshots and the scheduler.
 //!
-//! This crate opens no socket, starts no thread, reads no clock and draws no random number. The caller passes all of that in.
-//! Start with [`Groups`], which runs all groups of a core.
+//! Start with [`Groups`], which runs all groups of a core and stays on that core's thread. The
+//! cores of a node share the timestamp allocator and the [cluster view](cluster_view).
+//!
+//! This crate opens no socket, starts no thread, reads no clock and draws no random number. The
+//! caller passes all of that in.
 //!
 //! The state machine is in the crate `pinion-state`. Each part below depends only on that crate and
 //! on the parts before it. `tests/it/layers.rs` checks that.

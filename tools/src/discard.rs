@@ -1,8 +1,9 @@
-//! Giving up damaged records of groups, because a person says so.
+//! Discards the damaged records of groups, at an operator's request.
 //!
-//! First it is rehearsed: the same code that would give them up runs over the files without changing them
-//! ([`pinion_io::disk::dry_run`]), and what would be lost is shown. Only with `--yes` it is done. What was given up is also
-//! written to [`FILE`] in the data directory, a line for each group.
+//! A dry run comes first: the same code runs over the files without changing them
+//! ([`pinion_io::disk::dry_run`]), and the tool shows what would be lost. It discards the records
+//! only with `--yes`. It then records the loss in [`FILE`] in the data directory, one line per
+//! group.
 
 use std::fmt::Write as _;
 use std::io::Write as _;

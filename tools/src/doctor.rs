@@ -1,6 +1,8 @@
-//! Whether a machine is fit for a server: each thing that was looked at, what it means, and what to do.
+//! Checks whether a machine is fit for a server. Each finding gives the observation, its meaning
+//! and a remedy.
 //!
-//! [`read`](read::read) reads the [`Facts`]; [`judge`] is a pure function of them. A table of checks, in their order.
+//! [`read`](read::read) collects the [`Facts`]. [`judge`] is a pure function of them, which runs a
+//! table of checks in order.
 
 mod checks;
 mod facts;

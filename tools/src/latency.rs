@@ -1,8 +1,8 @@
-//! Where the time of requests goes: as a live view, as one table, as JSON, recorded as HDR logs and a report; the slowest
-//! requests; and what a client sees beyond the server's stages.
+//! Shows where requests spend their time: as a live view, a table, JSON, or HDR logs with a report.
+//! It also lists the slowest requests, and measures what a client sees beyond the server's stages.
 //!
-//! All but the last read what the server measures anyway (`PINION LATENCY`): two looks, and what came between them. What is
-//! shown of it is a pure function of the two ([`interval`]).
+//! All but the last use what the server measures anyway (`PINION LATENCY`). The tool takes 2
+//! samples, and its output is a pure function of them ([`interval`]).
 
 pub mod hlog;
 pub mod interval;

@@ -1,12 +1,13 @@
-//! What operates, inspects and breaks a node.
+//! Tools that operate, inspect and test servers. Start with [`client`] and [`process`], which
+//! connect to a server and start one.
 //!
 //! * [`faults`]: kills, power cuts, full disks, connection storms and chaos, on real processes.
-//! * [`latency`]: where the time of a request goes, as the server counted it and as the client saw it.
-//! * [`storage`]: what the rows of a running server take and cost.
-//! * [`status`]: what a running server says of itself, judged.
+//! * [`latency`]: where requests spend their time, as the server and the client measure it.
+//! * [`storage`]: the size and cost of a running server's data.
+//! * [`status`]: the state that a running server reports, with a verdict.
 //! * [`doctor`]: whether a machine is fit for a server.
-//! * [`log`], [`table`] and [`offline`]: the files of a server that is not running, dumped and verified.
-//! * [`discard`]: giving up the damaged records of a server that is not running.
+//! * [`log`], [`table`] and [`offline`]: dumping and verifying the files of a stopped server.
+//! * [`discard`]: discarding the damaged records of a stopped server.
 //! * [`recover`]: forced recovery of a cluster from one stopped node.
 //! * [`locks`]: the locks that transactions hold.
 //! * [`keyviz`]: a heat map of the load, with the hottest keys.
@@ -20,7 +21,8 @@
 //! * [`cluster`]: several servers that replicate their groups.
 //! * [`client`] and [`process`]: the protocol and the process of a server, as seen from outside.
 //!
-//! Nothing here is part of a server; clocks, threads, sockets and files are its own.
+//! The tools run outside the server's event loop, so they use clocks, threads, sockets and files
+//! directly.
 
 pub mod backup;
 pub mod client;

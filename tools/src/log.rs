@@ -1,7 +1,7 @@
-//! The log of a server that is not running: what stands in it, and whether it is whole.
+//! Dumps and verifies the log of a stopped server.
 //!
-//! The bytes are decoded by the log itself ([`pinion_wal::log::survey`]) and by the state machine's own batches; here is only
-//! what people see of them.
+//! [`pinion_wal::log::survey`] and the state machine's batch types decode the bytes. This module
+//! only presents the results.
 
 mod entry;
 

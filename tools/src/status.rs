@@ -58,7 +58,7 @@ pub struct Status {
     pub tables_damaged: u64,
     /// Connected clients.
     pub clients: u64,
-    /// Bytes in use of what the ledger counts.
+    /// Bytes in use that count against the memory budget.
     pub memory_used_bytes: u64,
     /// The configured total.
     pub memory_bytes_max: u64,

@@ -1,6 +1,7 @@
-//! What the rows of a running server take and cost, by core and level: as a table with a small plot, and as JSON.
+//! Shows the size and cost of a running server's data by core and level, as a table with a small
+//! plot or as JSON.
 //!
-//! The figures are those of `PINION STORAGE`; what is made of them is a pure function ([`text`]).
+//! The figures come from `PINION STORAGE`. The output is a pure function of them ([`text`]).
 
 pub mod sample;
 pub mod text;

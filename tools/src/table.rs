@@ -1,6 +1,6 @@
-//! The rows of a server that is not running: what its manifests say, what stands in its tables, and whether it is whole.
+//! Dumps and verifies the manifests and tables of a stopped server.
 //!
-//! The bytes are decoded by the rows' own crate ([`pinion_lsm::survey`]); here is only what people see of them.
+//! [`pinion_lsm::survey`] decodes the bytes. This module only presents the results.
 
 mod ranges;
 #[cfg(test)]

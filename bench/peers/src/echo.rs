@@ -1,4 +1,4 @@
-//! Echo servers: the least a runtime can do for a request.
+//! Echo servers, which measure the minimum cost of a request in each runtime.
 
 mod epoll;
 

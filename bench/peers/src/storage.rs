@@ -1,4 +1,5 @@
-//! Other engines under the work that `pinion-bench storage` does with ours: one text of the work for both.
+//! Runs the workloads of `pinion-bench storage` on other engines. Both programs share the workload
+//! code.
 
 mod fjall;
 #[cfg(feature = "rocksdb")]

@@ -1,7 +1,8 @@
-//! Both sides in turn, pair after pair, and the rows with their verdicts.
+//! Runs Pinion and a peer alternately, and prints a table of comparisons with verdicts.
 //!
-//! Only ratios of one run count. Each row runs A B A B … at least five times; the row shows the median of the ratios
-//! of its pairs, their spread, what must hold, what is aimed at, and the medians of both sides.
+//! Only ratios within one run count. Each row runs at least 5 pairs (A B A B …). It shows the
+//! median and the spread of their ratios, the required ratio, the target, and the median of each
+//! side.
 
 mod cores;
 mod engines;

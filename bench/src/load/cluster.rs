@@ -1,4 +1,4 @@
-//! Which node of a cluster owns which slot: asked at the start and again when a node says that it was wrong.
+//! The map from slots to the nodes of a cluster. It is fetched at the start and after a redirect.
 
 mod client;
 mod route;

@@ -27,7 +27,7 @@ const SEAL_PART: usize = 4;
 /// After so many puts it is asked whether there is room.
 const PUTS_PER_ADMISSION: u64 = 16;
 
-/// See the module page.
+/// Pinion's LSM tree, as an engine of the storage benchmark.
 pub struct Pinion<'a> {
     host: &'a mut Uring,
     disk: Disk,

@@ -1,8 +1,10 @@
-//! The timestamp word: what the cores of the oracle's node share.
+//! The timestamp allocator that the cores of the oracle's node share.
 //!
-//! One writer (the core of the clock group) publishes a [`Grant`]; every core reads it whole and adds to the word. The
-//! grant is guarded by a version that is odd while it changes (a sequence lock after H. Boehm, "Can seqlocks get along
-//! with programming language memory models?", 2012); the word itself is one atomic read-modify-write.
+//! One writer, the core of the clock group, publishes a [`Grant`]. Every core reads the whole
+//! grant, and takes timestamps from a shared counter with one atomic read-modify-write.
+//!
+//! A sequence lock guards the grant: its version is odd while the grant changes. It follows H.
+//! Boehm, "Can seqlocks get along with programming language memory models?", 2012.
 
 use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
@@ -84,11 +86,11 @@ pub enum NoTime {
     Ceiling,
 }
 
-/// A cache line of its own: adding to the word must not disturb readers of the grant.
+/// A separate cache line, so that adding to the counter does not disturb readers of the grant.
 #[repr(align(128))]
 struct Line<T>(T);
 
-/// The shared word. See the module page.
+/// Issues timestamps to all cores of the oracle's node, within the published [`Grant`].
 pub struct TimestampAllocator {
     /// Odd while the fields below change.
     version: AtomicU64,
@@ -113,7 +115,7 @@ impl Default for TimestampAllocator {
 }
 
 impl TimestampAllocator {
-    /// A word that issues nothing.
+    /// An allocator that issues nothing.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -202,7 +204,7 @@ impl TimestampAllocator {
         self.keeper.load(Ordering::Relaxed)
     }
 
-    /// The timestamp that is issued next, if nothing else moves the word.
+    /// The timestamp that is issued next, unless something else advances the counter.
     pub fn next(&self) -> Timestamp {
         Timestamp(self.next.0.load(Ordering::Acquire))
     }

@@ -1,6 +1,8 @@
-//! The leader of the clock group: it renews the ceiling, follows the wall clock, and publishes both in the word.
+//! The timestamp oracle, which is the leader of the clock group. It renews the ceiling, follows the
+//! wall clock, and publishes both in the shared timestamp allocator.
 //!
-//! A plain state machine: the clock group tells it what was elected and applied, it says what to propose and when.
+//! It is a plain state machine. The clock group reports elections and applied entries to it, and it
+//! decides what to propose and when.
 
 use std::sync::Arc;
 
@@ -41,7 +43,7 @@ impl Stored {
     }
 }
 
-/// See the module page.
+/// The state machine that renews the ceiling and publishes it in the [`TimestampAllocator`].
 pub struct Oracle {
     allocator: Arc<TimestampAllocator>,
     leading: Option<Leading>,

@@ -1,4 +1,4 @@
-//! What the shared word is made of. A model checker puts its own types here.
+//! The primitives of the shared timestamp allocator. A model checker substitutes its own types.
 
 pub use std::hint::spin_loop;
 pub use std::sync::atomic::{AtomicU64, Ordering, fence};

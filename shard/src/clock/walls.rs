@@ -7,7 +7,7 @@ use pinion_io::{Mono, planted};
 use pinion_state::limits::{CLOCK_STEP_MS_MAX, CLOCK_WRONG_MS, LEASE_MS, MEMBERS_MAX};
 use pinion_state::{NodeId, Now};
 
-/// See the module page.
+/// The last wall clock reading of each member, as the oracle received it.
 #[derive(Default)]
 pub(crate) struct Walls(Vec<Wall>);
 

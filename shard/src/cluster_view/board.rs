@@ -1,4 +1,4 @@
-//! What the cores of a node share about groups and ranges.
+//! The board: the part of the cluster view that describes groups and ranges.
 //!
 //! A core that changes the board wakes the others. Each core reads the version once per turn.
 

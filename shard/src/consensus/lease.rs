@@ -16,7 +16,7 @@ use pinion_io::{Mono, planted};
 use pinion_state::limits::LEASE_MS;
 use pinion_wal::Term;
 
-/// See the module page.
+/// A leader's lease, with the heartbeat rounds that may still extend it.
 #[derive(Debug, Default)]
 pub struct Lease {
     term: Term,

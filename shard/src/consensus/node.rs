@@ -85,7 +85,7 @@ pub struct NotLeader;
 #[error("no step leads to this configuration")]
 pub struct Unreachable;
 
-/// One replica of one group, as Raft sees it. See the module page.
+/// The Raft state machine of one replica of one group.
 pub struct Node {
     raw: RawNode<EntryCache>,
     rand: fastrand::Rng,
@@ -233,7 +233,7 @@ impl Node {
         self.step_down();
     }
 
-    /// Neither leads nor follows anybody, until the next election or word of a leader.
+    /// Neither leads nor follows, until the next election or a message from a leader.
     pub fn step_down(&mut self) {
         let term = self.raw.raft.term;
         self.raw.raft.become_follower(term, raft::INVALID_ID);
@@ -774,7 +774,7 @@ impl Node {
         self.raw.store().bytes()
     }
 
-    /// Executes the invariants of the module page.
+    /// Asserts that the indexes of the log are in order.
     ///
     /// # Panics
     /// When one is broken.

@@ -171,7 +171,8 @@ pub struct Notice {
     pub from: ReplicaId,
     pub term: Term,
     pub configuration: Configuration,
-    /// An entry of this term and configuration that is committed, and that all replicas have, each with sound rows; 0: there is none yet.
+    /// A committed entry of this term and configuration that all replicas have, each with intact
+    /// rows. It is 0 if there is none yet.
     pub kept: LogPoint,
     /// Whether it holds until another one replaces it. Otherwise it expires unless it is repeated.
     pub is_lasting: bool,

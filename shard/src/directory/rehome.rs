@@ -85,9 +85,9 @@ fn remedy(cores: Option<u16>) -> String {
     }
 }
 
-/// Homes the groups of a directory on `cores` cores, and answers the layout that says so. Nothing is written when they
-/// are. A directory that is being founded gets its logs here, with a record of every group in them: from then on a log
-/// or a group that is not there was lost.
+/// Assigns the groups of a directory to `cores` cores, and returns the resulting layout. Nothing is
+/// written if they are assigned so already. During bootstrap this creates the logs, with a record
+/// of every group. From then on, a missing log or group counts as lost.
 ///
 /// # Errors
 /// When the disk fails or is full, a group is damaged, or a log is gone. Before a move began the directory can be opened with
@@ -122,8 +122,8 @@ pub fn rehome<'a>(
         let unchanged = logs.values().take(if layout.moving_to.is_none() { layout.cores.into() } else { 0 });
         let blocks = Vec::from_iter(unchanged.map(|open| starts::blocks_found(&open.wal, &open.recovered)));
         starts::end_last_run(disk, layout.cluster, &blocks).await?;
-        // Nothing has changed up to here: what is refused can be opened as before. Of a directory that is being founded, or
-        // whose move is under way, NODE says enough already.
+        // Nothing has changed so far, so a refused directory can be opened as before. During
+        // bootstrap or an unfinished move, `NODE` already records enough.
         if layout.moving_to.is_none() {
             layout.moving_to = Some(cores);
             layout::store(disk, &layout).await?;

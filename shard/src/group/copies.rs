@@ -3,7 +3,7 @@
 use pinion_state::limits::MEMBERS_MAX;
 use pinion_wal::LogIndex;
 
-/// See the module page.
+/// The commit index of a group, and the last durable entry of each replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copies {
     /// No write that was answered before the question came stands behind this entry.

@@ -103,7 +103,7 @@ impl Group {
         replica != self.node.replica() && self.ready_before(then) && !has_answered
     }
 
-    /// Whether a follower has said that its rows are sound.
+    /// Whether a follower has reported that it has its rows.
     pub fn has_rows(&self, replica: ReplicaId) -> bool {
         self.condition_of(replica).is_some_and(|condition| !condition.lacks_rows)
     }

@@ -1,9 +1,10 @@
 //! The gate of a leader: it holds the locks of [transactions](pinion_state::transaction), and holds back
 //! the batches and reads that conflict with them.
 //!
-//! Everything that wants keys is a *claim*, and claims stand in the order of their arrival. A claim
-//! goes ahead when no earlier one conflicts with it, so nothing starves. Batches and reads never
-//! conflict with each other, but the batches of one core keep their order, and so do its reads of one key.
+//! Every request for keys is a *claim*, and claims queue in the order of their arrival. A claim
+//! proceeds when no earlier one conflicts with it, so nothing starves. Batches and reads never
+//! conflict with each other, but the batches of one core keep their order, and so do its reads of
+//! one key.
 //!
 //! | invariant | reason |
 //! |---|---|

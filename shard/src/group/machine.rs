@@ -55,7 +55,7 @@ struct Unanswered {
     by_number: BTreeMap<u64, ReplyTo>,
 }
 
-/// See the module page.
+/// The state machine of a group, with its reads that wait for the disk.
 pub struct Machine {
     pub apply: Apply,
     spawner: Spawner,

@@ -93,7 +93,8 @@ impl Group {
         // What predecessors proposed is applied.
         let state = self.machine.apply.state();
         let floor = self.last_stamp.max(self.served).max(state.last);
-        // What was taken at or below the floor is discarded and fetched anew: the word has moved past it then.
+        // Timestamps at or below the floor are discarded and fetched again. The allocator has
+        // passed the floor by then.
         for _ in 0..2 {
             let issued = self.issue(moment, count, since)?;
             if issued.base > floor || planted::is("stamp-below-served") {

@@ -45,7 +45,7 @@ enum Phase {
     Running,
     /// A snapshot is replacing its rows. It ignores all messages meanwhile.
     Installing,
-    /// It only tracks the leader, until the process ends. The standing is never `Healthy`.
+    /// It only tracks the leader, until the process ends. The health is never `Healthy`.
     Stopped(Box<ReplicaHealth>),
 }
 

@@ -127,7 +127,7 @@ struct Waiting {
     lacks_time: bool,
 }
 
-/// The reads of one group that wait. See the module page.
+/// The reads of one group that wait for a write or for the group, in order of arrival.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingReads {
     queue: VecDeque<Waiting>,

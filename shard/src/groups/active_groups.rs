@@ -1,5 +1,7 @@
-//! Which groups a turn looks at: those that were told something, those that have something under way, and those whose time has come. All
-//! others cost a turn nothing, however many they are.
+//! Tracks the active groups, which are the only ones that a turn visits.
+//!
+//! A group is active if it has received input, has work in progress, or has a timer that is due.
+//! Other groups add no cost to a turn, however many there are.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -14,7 +16,7 @@ use super::env::Env;
 use super::{Groups, Member};
 use crate::group::{Group, Led};
 
-/// Some of the groups of a core, by their places among its members.
+/// A subset of the groups of a core, by their indexes among its members.
 #[derive(Debug, Default)]
 pub(super) struct IndexSet {
     listed: Vec<usize>,
@@ -73,7 +75,7 @@ impl IndexSet {
     }
 }
 
-/// See the module page.
+/// The sets of groups that need work, by the kind of work.
 #[derive(Debug, Default)]
 pub(super) struct ActiveGroups {
     /// They have something to do in this turn.

@@ -57,9 +57,9 @@ pub struct Setup {
     pub spawner: Spawner,
     /// The engine of this core.
     pub engine: Engine,
-    /// The word that all cores of the node share.
+    /// The timestamp allocator that all cores of the node share.
     pub allocator: Arc<TimestampAllocator>,
-    /// Who belongs to the cluster; shared like the word.
+    /// The cluster view that all cores of the node share.
     pub cluster_view: Arc<ClusterView>,
     /// Seeds what is random about elections.
     pub seed: u64,
@@ -128,8 +128,8 @@ impl Groups {
             );
         }
         for (&id, tree) in ids.iter().zip(trees) {
-            // Every group has had a record since the directory was founded. Without one it is not new: what there was may
-            // have stood in a damaged place.
+            // Every group has had a record since bootstrap. A group without one is therefore not
+            // new: its records may have been in a damaged part of the log.
             let found = match (recovered.groups.remove(&id), recovered.damage.first()) {
                 (Some(found), _) => found,
                 (None, Some(damage)) => RecoveredGroup { lost: Some(damage.clone()), ..fresh() },

@@ -28,7 +28,7 @@ use crate::group::Led;
 /// What a core knows of other nodes.
 pub(super) struct Peers {
     pub cluster_view: Arc<ClusterView>,
-    /// What the register held in the last turn.
+    /// The members that the cluster view held in the last turn.
     pub members: Arc<Members>,
     /// The last version of the member list for which this core has called [`ClusterView::note_copied`].
     pub copied_version: Option<u64>,
@@ -158,7 +158,7 @@ impl Groups {
     /// Frames that left in this turn, in their order.
     pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
         let mut outgoing = std::mem::take(&mut self.env.peers.outgoing);
-        // They go first: one that came behind the word to rest would wake its group again.
+        // Heartbeats go first. One that arrived after the request to sleep would wake its group.
         let heartbeats =
             self.env.peers.heartbeats.drain(..).map(|frame| (frame.to.node(), Said::Heartbeats(frame)));
         outgoing.splice(..0, heartbeats.map(|(to, said)| said.to(to)));

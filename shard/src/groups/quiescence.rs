@@ -1,16 +1,17 @@
 //! Lets idle groups sleep. A sleeping group has no ticks and no heartbeats.
 //!
-//! An idle leader whose followers have all entries asks them to sleep. It sends no heartbeats for a few
-//! ticks, because one would wake them. A follower with the same log agrees, and stops its election clock.
-//! It then relies on the *pulse* of the leader's core: one message per node, for all sleeping groups. The
-//! leader sleeps once all have agreed. In a large cluster it asks only replicas, because the other members
-//! have [lasting notices](super::outside).
+//! An idle leader whose followers have all entries asks them to sleep. It sends no Raft heartbeats
+//! for a few ticks, because one would wake them. A follower with the same log agrees, and stops its
+//! election clock. It then relies on the *liveness heartbeat* of the leader's core: one message per
+//! node, for all sleeping groups. The leader sleeps once all have agreed. In a large cluster it
+//! asks only replicas, because the other members have [lasting notices](super::outside).
 //!
-//! Any Raft work wakes a replica, and so does a read that needs a lease. A leader then sends heartbeats,
-//! and a follower tells its leader. A follower also wakes after an election timeout without a pulse.
+//! Any Raft work wakes a replica, and so does a read that needs a lease. A leader then sends Raft
+//! heartbeats, and a follower tells its leader. A follower also wakes after an election timeout
+//! without a liveness heartbeat.
 //!
-//! Leases expire during sleep as usual (L1). The election clock of a woken follower counts the time since
-//! the last pulse, so it never votes earlier than if it had been awake.
+//! Leases expire during sleep as usual (L1). The election clock of a woken follower counts the time
+//! since the last liveness heartbeat, so it never votes earlier than if it had been awake.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,7 @@ pub(super) enum Sleep {
     Asking(usize, Vec<ReplicaId>),
     /// It leads, and all the others sleep.
     Leading,
-    /// It follows whoever has this pulse.
+    /// It follows the leader whose core sends this liveness heartbeat.
     Following(Liveness),
     /// It has no replica, and a lasting notice.
     Informed,
@@ -48,7 +49,7 @@ impl Sleep {
     }
 }
 
-/// The core of another node under whose pulse groups sleep here.
+/// A core of another node, on whose liveness heartbeat the sleeping groups here rely.
 #[derive(Debug)]
 pub(super) struct Trusted {
     liveness: Liveness,
@@ -101,7 +102,8 @@ impl Quiescence {
             self.listeners.clear();
         }
         if let Sleep::Following(liveness) = was {
-            // Else who is woken by a campaign, just before it misses the pulse itself, refuses its vote for a whole timeout.
+            // Otherwise a follower that a campaign wakes just before its own liveness timeout would
+            // refuse its vote for a whole election timeout.
             let trusted = self.trusted.iter().find(|trusted| trusted.liveness == liveness);
             let missed_ticks = trusted.map_or(env.election_ticks, |trusted| trusted.missed_ticks);
             (0..missed_ticks).for_each(|_| group.node.put_off());
@@ -146,9 +148,9 @@ impl Quiescence {
         self.agree(env, rest);
     }
 
-    /// Tells a leader that its group sleeps here, and begins to watch its pulse.
+    /// Tells a leader that its group sleeps here, and begins to watch its liveness heartbeat.
     pub fn agree(&mut self, env: &mut Env, rest: &Rest) {
-        // Nobody wakes and campaigns before the pulse was missed for so long after it fell asleep (L1).
+        // Restart the timeout, so that no follower campaigns too soon after it fell asleep (L1).
         let heard = env.peers.cluster_view.liveness_beats_of(rest.liveness);
         self.trusted.retain(|trusted| trusted.liveness != rest.liveness);
         self.trusted.push(Trusted { liveness: rest.liveness, heard, missed_ticks: 0 });
@@ -224,8 +226,8 @@ impl Quiescence {
                 || group.outsiders.are_informed(group.node.term(), group.configuration.index, &env.peers.unreachable))
     }
 
-    /// Tells the other nodes that this core is alive, and looks whether those are under whose pulse groups sleep here. Once in a tick.
-    /// Returns the pulses that are lost.
+    /// Sends this core's liveness heartbeat, and checks those that sleeping groups rely on. Runs
+    /// once per tick. Returns the heartbeats that have stopped.
     pub fn keep_liveness(&mut self, env: &mut Env) -> Vec<Liveness> {
         self.ticks += 1;
         if self.led > 0 && self.ticks.is_multiple_of(HEARTBEAT_TICKS) {

@@ -4,8 +4,9 @@
 //!
 //! 1. The leader makes a [checkpoint](pinion_lsm::Tree::checkpoint) of its tables and offers it to who is behind ([`give`]).
 //! 2. The other one copies it, piece by piece, into a directory of its own, and goes on as before ([`copy`]).
-//! 3. When every byte is verified, and nothing of the group is in flight, the group rests: it hears nothing, says nothing and applies
-//!    nothing. The files take the place of all rows in one edit of the manifest, whose boundary says that they were copied ([`take`]).
+//! 3. When every byte is verified and nothing of the group is in flight, the group pauses: it
+//!    receives, sends and applies nothing. The files replace all rows in one edit of the manifest,
+//!    whose flush point marks them as copied ([`take`]).
 //! 4. Then the log says that it goes on behind them. When that is stable, the replica goes on as after a restart, and tells the leader.
 //!
 //! | a crash | finds |

@@ -154,7 +154,7 @@ impl Groups {
         Quiescence::lull(group, &mut self.env, sleep, activity);
     }
 
-    /// Sends this core's pulse, and wakes the replicas whose leader's pulse has stopped.
+    /// Sends this core's liveness heartbeat, and wakes the replicas whose leader's has stopped.
     fn keep_liveness(&mut self) {
         let lost = self.quiescence.keep_liveness(&mut self.env);
         if lost.is_empty() {

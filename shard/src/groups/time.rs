@@ -149,7 +149,8 @@ impl Groups {
 
     fn oracle_time_ms(&self) -> Option<u64> {
         let now = self.env.now.mono;
-        // `Word::time_ms` stands still until a late ceiling is renewed, which says nothing about the wall clock.
+        // `TimestampAllocator::time_ms` stops until a late ceiling is renewed, which says nothing
+        // about the wall clock.
         self.env.allocator.unbounded_time_ms(now).or_else(|| self.env.peers.gauge.time_ms(now))
     }
 

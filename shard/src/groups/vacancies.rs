@@ -153,7 +153,7 @@ impl Vacancies {
         self.all.entry(id).and_modify(|vacancy| vacancy.liveness = Some(Box::new(liveness)));
     }
 
-    /// Forgets the leaders whose pulse has stopped.
+    /// Forgets the leaders whose liveness heartbeat has stopped.
     pub fn lose_liveness_beats(&mut self, lost: &[Liveness]) {
         for (&id, vacancy) in &mut self.all {
             if vacancy.liveness.take_if(|liveness| lost.contains(&**liveness)).is_some() {

@@ -1,9 +1,10 @@
 //! The apply pipeline turns committed entries into rows and replies.
 //!
 //! While memory holds the rows that commands need, they are executed one after the other without a
-//! queue. When one needs the disk, it and its successors enter the [queue](reorder_buffer), where independent
-//! commands overlap their reads. Commands always retire in log order: a command writes its rows,
-//! replies and publishes its timestamp only after all earlier ones have.
+//! queue. When one needs the disk, it and its successors enter the [reorder
+//! buffer](reorder_buffer), where independent commands overlap their reads. Commands always retire
+//! in log order: a command writes its rows, replies and publishes its timestamp only after all
+//! earlier ones have.
 //!
 //! | invariant | reason |
 //! |---|---|
@@ -124,7 +125,8 @@ pub struct Apply {
     published_of: LogIndex,
     sealing: bool,
     intake: Intake,
-    /// Of the entry behind the boundary that was opened: its commands up to here are executed.
+    /// The commands up to this timestamp are already executed, in the entry after the flush point
+    /// at which the tree was opened.
     executed: Option<Timestamp>,
     /// Bytes that memtables had room for when this run began.
     room_bytes: usize,
@@ -179,7 +181,8 @@ impl Apply {
         })
     }
 
-    /// The state machine at another boundary of the same tree. What reads looked for is counted on.
+    /// Returns the state machine at another flush point of the same tree. The read statistics carry
+    /// over.
     pub fn reopen(&mut self, flush_point: &FlushPoint, lanes: Lanes) -> Result<Self, StateError> {
         let mut reopened = Self::open(self.tree().clone(), flush_point, lanes, self.spawner().clone())?;
         reopened.store.lookups = self.lookups().clone();
@@ -317,7 +320,7 @@ impl Apply {
         !self.has_entries() && self.reorder_buffer.is_empty() && !self.sealing
     }
 
-    /// Whether an entry is begun and not all in line, or may be begun.
+    /// Whether an entry is only partly admitted, or another one may begin.
     fn has_entries(&self) -> bool {
         self.reading.is_some() || !(self.submitted.is_empty() || self.is_held())
     }
@@ -556,8 +559,8 @@ impl Apply {
         FlushPoint { index: self.applied.0, term: self.applied.1, state: state.encode() }
     }
 
-    /// Decodes some commands; executes them when nothing is in flight, else puts them in line. Answers how many units of work
-    /// that was: 0 when it must wait.
+    /// Decodes some commands. Executes them if nothing is in flight, and otherwise adds them to the
+    /// reorder buffer. Returns the units of work done, or 0 if it must wait.
     fn admit(&mut self, left: usize, out: &mut dyn Replies) -> Result<usize, Halt> {
         let Some(mut reading) = self.next_entry() else { return Ok(0) };
         // Controls write next to nothing, and others wait for them.
@@ -715,7 +718,7 @@ impl Apply {
         Ok(())
     }
 
-    /// Puts commands of an entry in line, as many as it takes.
+    /// Adds commands of an entry to the reorder buffer, as many as it accepts.
     fn queued(&mut self, reading: &mut Reading, left: usize) -> Result<usize, HaltCause> {
         let mut done = 0;
         while done < left && self.reorder_buffer.has_room() {

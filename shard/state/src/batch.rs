@@ -1,5 +1,7 @@
-//! A batch: a fixed header and the commands behind it. It is encoded once, where it was parsed; the same bytes cross the
-//! mesh, stand in the log, reach the followers and are executed. FORMAT.md gives the bytes.
+//! A batch: a fixed header followed by commands.
+//!
+//! The core that parsed the commands encodes the batch once. The same bytes cross the mesh, are
+//! stored in the log, reach the followers and are executed. `FORMAT.md` gives the encoding.
 //!
 //! | holds | where |
 //! |---|---|

@@ -55,7 +55,7 @@ pub struct Bootstrap {
     pub cluster: ClusterId,
     /// The node, in 48 bits and not 0.
     pub node: NodeId,
-    /// The nodes that the cluster was founded with. Who joined it later is none of them.
+    /// The nodes that bootstrapped the cluster. Nodes that joined later are not among them.
     pub founders: Vec<NodeId>,
     /// Voters of each data group; `None`: one on every member.
     pub replication_factor: Option<u8>,
@@ -82,7 +82,7 @@ pub struct Wanted {
     pub bootstrap: Bootstrap,
 }
 
-/// The layout of a node. See the module page.
+/// The identity of a node, its groups, and the core of each group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// The cluster this node belongs to.
@@ -216,7 +216,7 @@ impl Layout {
         }
     }
 
-    /// Whether this node was founded alone: it may have got company since.
+    /// Whether this node was bootstrapped alone. Other nodes may have joined since.
     #[must_use]
     pub fn began_alone(&self) -> bool {
         self.founders == [self.replica()]

@@ -1,4 +1,5 @@
-//! The replicated state of a group beside its rows: a function of its log alone. A flush installs it with the tables.
+//! The replicated state of a group besides its rows. It depends only on the group's log. A flush
+//! stores it together with the tables.
 //!
 //! `FORMAT.md` gives its encoding. The manifest that holds it has the checksum.
 
@@ -33,7 +34,8 @@ use crate::membership::members::Level;
 use crate::{NodeId, RangeId, SLOT_COUNT, Slot};
 
 const VERSION: u16 = 1;
-/// More in the version of the same fields, behind some of the commands of the entry after the boundary: those up to the last timestamp.
+/// Added to the version when the commands of the entry after the flush point are executed up to the
+/// last timestamp. The fields stay the same.
 const WITHIN: u16 = 1;
 /// More in it, when the rows were copied from another replica.
 const COPIED: u16 = 2;
@@ -43,7 +45,7 @@ const CONFIGURED: u16 = 4;
 const HOLLOW: u16 = 8;
 /// Added to the version when each flush mark is stored with its database and span.
 const SPANNED: u16 = 16;
-/// Added to the version when the group has been founded but owns no range.
+/// Added to the version when the group has owned a range before, but owns none now.
 const EMPTIED: u16 = 32;
 /// Added to the version when the records of transactions follow the configuration.
 const TRANSACTIONS: u16 = 64;
@@ -80,13 +82,15 @@ pub struct State {
     pub idempotence_rows: u64,
     /// Over all row versions ever written.
     pub digest: Digest,
-    /// Of a boundary: the commands of the next entry up to `last` are executed as well.
+    /// At a flush point: the commands of the next entry up to `last` are executed as well.
     pub within_entry: bool,
-    /// Of a boundary: the rows came from another replica at once, and the log of this one may end before them, or contradict them.
+    /// At a flush point: the rows were copied from another replica. The local log may end before
+    /// them, or contradict them.
     pub copied: bool,
-    /// Of a boundary: the replica has moved to another node, and nothing is left here but the configuration.
+    /// At a flush point: the replica has moved to another node, and only the configuration is left
+    /// here.
     pub hollow: bool,
-    /// Of a boundary: which replies the tables lack. Replicas may differ in it.
+    /// At a flush point: which replies the tables lack. Replicas may differ in it.
     pub(crate) replies: Bytes,
     pub transactions: Records,
     pub(crate) sessions: Sessions,
@@ -166,7 +170,7 @@ impl State {
         &self.marks
     }
 
-    /// Whether the group has ever owned a range. If so, it must not claim its founding slots again.
+    /// Whether the group has ever owned a range. If so, it must not claim its initial slots again.
     pub const fn is_founded(&self) -> bool {
         self.is_founded
     }

@@ -1,9 +1,13 @@
-//! Nodes that replicate their groups, in one thread on virtual time, with a network that loses, repeats, delays and cuts.
+//! Simulates nodes that replicate their groups, in one thread on virtual time. The network loses,
+//! duplicates and delays messages, and can be partitioned.
 //!
-//! A seed draws a [`Plan`], and [`run`] carries it out: clients count in every group while nodes crash, pause, lose each other, come and go,
-//! then what was broken is healed. Judged are, after every turn, what must hold among the nodes (`judge`); of every answer, that it fits an
-//! order in which each operation took place between its question and its answer, and that timestamps follow that order; and in the end, that
-//! all nodes agree and nothing acknowledged is missing.
+//! A seed generates a [`Plan`], and [`run`] executes it. Clients increment a counter in every group
+//! while nodes crash, pause, disconnect, join and leave. Then all faults are healed. The checks
+//! are:
+//!
+//! - After every turn, the invariants among the nodes hold (`judge`).
+//! - The replies are linearizable, and timestamps follow the same order.
+//! - At the end, all nodes agree and no acknowledged write is missing.
 
 mod disturber;
 mod faults;
@@ -241,7 +245,7 @@ pub fn are_silent(seed: u64, now: Mono) -> bool {
     seed % 4 == 1 && (now.0 / BURST_NANOS) % 2 == 1
 }
 
-/// See the module page.
+/// The simulated nodes, their network and the virtual clock.
 struct Cluster {
     places: Vec<NodeSlot>,
     network: Network,

@@ -1,9 +1,10 @@
-//! A node on a simulated disk, crashed at every operation.
+//! Crashes a simulated node at every disk operation, and checks its recovery.
 //!
-//! [`SimNode`] runs the groups of all cores of a node in one thread on virtual time. [`run`] gives it a scripted load,
-//! stops its disk after every possible number of operations, lets a pattern decide what survives, opens the directory
-//! again, and compares every row with the model: all acknowledged batches are there, in order and once, and of the others
-//! a prefix.
+//! [`SimNode`] runs the groups of all cores of a node in one thread on virtual time. [`run`] gives
+//! it a scripted load, and stops its disk after every possible number of operations. A pattern
+//! decides which writes survive. `run` then reopens the directory and compares every row with the
+//! model. All acknowledged batches must be present, in order and once. Of the others, a prefix may
+//! be present.
 
 mod load;
 mod node;

@@ -1,6 +1,8 @@
-//! The timestamp word under a model checker: every interleaving and every stale read that the memory model allows.
+//! Checks the shared timestamp allocator under every interleaving and every stale read that the
+//! memory model allows.
 //!
-//! The same source file is compiled against the atomics of `loom`; once with all of its fences, and once without.
+//! The allocator's source file is compiled against the atomics of `loom`, once with its fences and
+//! once without.
 
 mod sound;
 mod unfenced;

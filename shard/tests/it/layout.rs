@@ -83,7 +83,7 @@ fn a_crash_leaves_the_old_layout_or_the_new_one() {
     assert!(points > 50, "{points} crash points");
 }
 
-/// D2: whatever operation fails, founding reports it or was whole.
+/// D2: whichever operation fails, bootstrap either reports the error or is complete.
 #[test]
 fn a_failed_operation_is_reported() {
     for nth in 1..20 {

@@ -175,7 +175,7 @@ fn a_log_that_is_gone_is_refused() {
     }
 }
 
-/// D5: a directory whose founding a crash interrupted is founded by the next start, with whatever number of cores.
+/// D5: if a crash interrupts bootstrap, the next start completes it, with any number of cores.
 #[test]
 fn an_interrupted_bootstrap_goes_on() {
     for halt in 1.. {

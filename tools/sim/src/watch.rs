@@ -10,7 +10,7 @@ use pinion_shard_testkit::cluster::{Judge, Nodes};
 /// Behind one of so many turns the groups of its core are read at a new timestamp.
 const TURNS_PER_READ: u64 = 101;
 
-/// See the module page.
+/// Runs the [`Judge`] on the groups of a simulated cluster of whole nodes.
 #[derive(Default)]
 pub(super) struct Watch {
     pub judge: Judge,

@@ -58,7 +58,8 @@ pub struct Member {
     pub homes: BTreeMap<u32, u16>,
 }
 
-/// See the module page. Nodes are asked one after the other, so they may disagree about what is changing.
+/// What each node of a cluster reports about its groups. The nodes are asked one after the other,
+/// so they may disagree about a change in progress.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     /// By address.

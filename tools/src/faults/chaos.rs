@@ -1,8 +1,9 @@
-//! A cluster of real processes under load, broken on purpose ([`super::injector`]).
+//! `pinionctl chaos`: runs a cluster of real processes under load, while [`super::injector`]
+//! injects faults.
 //!
-//! Clients write, read and count in keys that they share. In the end everything that they were answered must be explained by one order of
-//! all operations on each key ([`linear`]), and every node must know the last of it. Further clients run the queue and
-//! transaction [`workloads`]. Ranges are split and merged all the while.
+//! Clients write, read and increment shared keys. At the end, the history of each key must be
+//! linearizable ([`linear`]), and every node must return its last value. Further clients run the
+//! queue and transaction [`workloads`]. Ranges are split and merged throughout.
 //!
 //! Half of the shared keys are hash fields. The workloads use lists, sets, sorted sets and streams.
 #![expect(clippy::disallowed_methods, reason = "breaks processes in real time")]

@@ -1,12 +1,14 @@
-//! What happens to the nodes of a cluster, and when: one trouble after the other, drawn from a seed.
+//! Injects faults into a real cluster, one after the other, as a seed decides.
 //!
-//! | what is broken | how |
+//! | target | faults |
 //! |---|---|
-//! | processes | killed, stopped for a while, restarted; one or all; some come back without their data and join anew |
-//! | network | one node, two or all are cut off, in both directions or one; packets are lost, repeated, late, overtaken; ways are slow |
-//! | disks | that of one node is slow, or full while large values are written |
+//! | processes | one or all are killed, paused or restarted; some lose their data and rejoin |
+//! | network | 1, 2 or all nodes are cut off, in one or both directions |
+//! | packets | lost, duplicated, delayed or reordered; slow links |
+//! | disks | one node's disk is slow, or full while large values are written |
 //!
-//! While the network or a disk is in trouble a process may be killed or stopped, too. In the end everything is whole again.
+//! A process may also be killed or paused during a network or disk fault. All faults are healed at
+//! the end.
 #![expect(clippy::disallowed_methods, reason = "breaks processes in real time")]
 
 use std::collections::BTreeMap;

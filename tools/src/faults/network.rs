@@ -1,8 +1,10 @@
-//! A network of our own between nodes on this machine, which can be cut, and which loses, repeats, delays and slows down what it carries.
+//! A virtual network between nodes on this machine. It can be partitioned, and can lose, duplicate,
+//! delay and throttle packets.
 //!
-//! Each node runs in a network namespace with two interfaces: loopback, on which its clients reach it whatever happens to the other one, and
-//! one whose packets a thread of this process carries to the other nodes ([`switch`]). Nothing has a name outside the process: when it ends,
-//! however that happens, the kernel takes back what nobody uses any more.
+//! Each node runs in a network namespace with 2 interfaces. Clients use loopback, which faults do
+//! not affect. A thread of this process carries the packets of the other interface between the
+//! nodes ([`switch`]). Nothing has a name outside this process. However the process ends, the
+//! kernel releases whatever is no longer in use.
 #![expect(clippy::disallowed_methods, reason = "a wire in real time, with a thread of its own")]
 #![expect(unsafe_code, reason = "interfaces are made with ioctl")]
 
@@ -31,7 +33,7 @@ const PACKETS_AT_ONCE: usize = 64;
 /// Whether the network is still wanted is looked at so often.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// See the module page. It ends when it is dropped.
+/// The network namespaces of the nodes, and the switch between them. Dropping it ends the network.
 #[derive(Debug)]
 pub struct Network {
     /// The namespace of this process.

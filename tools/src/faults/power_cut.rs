@@ -1,11 +1,12 @@
-//! The torture with the power cut at each kill: the disk loses what was not synced.
+//! The torture test with a power cut at each kill, so that the disk loses unsynced writes.
 //!
-//! The server is the real one with its real ring; only its disk is ours (see [`disk`]). At a cut the disk stops answering,
-//! the server is killed, and of what it had written without a sync the seed decides what survives: nothing, everything, a
-//! random half, torn sectors. Then the next life begins on what is left. A stop in good order is followed by a cut, too.
+//! The server and its I/O ring are real, and only the [`disk`] is simulated. At a cut, the disk
+//! stops responding and the server is killed. The seed decides which unsynced writes survive: none,
+//! all, a random half, or torn sectors. The server then restarts on what is left. A cut also
+//! follows a clean shutdown.
 //!
-//! How the kernel tells our file system what must survive was found by experiment, and the truth of the model hangs on it:
-//! a write with `RWF_DSYNC` arrives as one write whose flags have `O_DSYNC`, and with no sync of its own.
+//! The model depends on a kernel behavior that was found by experiment: a write with `RWF_DSYNC`
+//! reaches the file system as one write whose flags have `O_DSYNC`, without a separate sync.
 #![expect(clippy::disallowed_methods, reason = "a tool beside the server writes files of its own")]
 
 pub mod disk;

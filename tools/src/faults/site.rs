@@ -1,4 +1,4 @@
-//! The nodes of a cluster that is to be broken: where they run, and how they are reached.
+//! The nodes of a cluster under fault injection: where they run, and how to reach them.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -24,7 +24,7 @@ pub const START: Duration = Duration::from_secs(180);
 /// Where nodes speak to each other on a network of their own.
 const NODES_PORT: u16 = 7400;
 
-/// See the module page. Nodes are counted from 0.
+/// The servers of a cluster under test, with their network and disk. Nodes are numbered from 0.
 #[derive(Debug)]
 pub struct Site {
     /// The servers, each with its CPU and the file that it prints into.

@@ -1,15 +1,16 @@
-//! A storm of connections on a running server: does it keep its memory, its answers, and the latency of its good clients?
+//! A connection storm on a running server. It checks the server's memory use, its replies, and the
+//! latency of well-behaved clients.
 //!
 //! | client | what it does |
 //! |---|---|
-//! | good | writes and reads its own key by a schedule, whatever the server does, and checks every answer |
-//! | idle | asks once when it comes, then stays, and asks once more at the end |
-//! | silent | asks for 16 MiB and never reads |
+//! | good | writes and reads its own key on a fixed schedule, and checks every reply |
+//! | idle | sends one request when it connects, and one at the end |
+//! | silent | requests 16 MiB and never reads |
 //! | slow | sends its requests one byte at a time |
 //!
-//! The good clients ask all the time: in quiet, while the others come (all at once), in the storm, and in quiet again. Latency
-//! counts from the moment at which a request was to be sent. A server that runs on the same CPUs is slowed by the clients too,
-//! in all phases alike.
+//! The good clients run in all phases: before the storm, while the others connect all at once,
+//! during the storm, and after it. Latency counts from the scheduled send time. If the server
+//! shares its CPUs with the clients, they slow it down equally in all phases.
 #![expect(clippy::disallowed_methods, reason = "clients measure by their own clock")]
 
 mod crowd;

@@ -1,9 +1,15 @@
-//! A real server under load, killed with SIGKILL at random moments and started again, sometimes on other cores.
+//! The torture test: kills a real server under load with SIGKILL at random times, and restarts it,
+//! sometimes on other cores.
 //!
-//! After each start every key is compared with what the clients know (see [`model`]): an acknowledged write must be
-//! there; a write without an outcome may be there or not, whole; nothing else may be; what a reader saw must not vanish;
-//! and what was found missing once must not come back. `kill -9` keeps the page cache: what a missing sync would lose
-//! only a power failure shows, and [`power`](super::power_cut) does the same on a disk that has them.
+//! After each start, every key is compared with what the clients know (see [`model`]):
+//!
+//! - An acknowledged write must be present.
+//! - A write with an unknown outcome may be present or absent, but not partial.
+//! - Nothing else may be present.
+//! - A value that a reader saw must not vanish, and a write once found missing must not return.
+//!
+//! SIGKILL keeps the page cache, so only a power failure reveals a missing sync.
+//! [`power_cut`](super::power_cut) runs the same test on a disk that can lose power.
 #![expect(clippy::disallowed_methods, reason = "a tool beside the server: threads and clocks are its own")]
 
 pub mod full_disk;

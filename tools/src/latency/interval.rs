@@ -43,7 +43,7 @@ pub struct CoreInterval {
     pub series: BTreeMap<String, Durations>,
 }
 
-/// See the module page.
+/// The difference between two latency samples of a server.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Interval {
     /// How long it was.

@@ -46,7 +46,8 @@ pub fn contents(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     all
 }
 
-/// D4, O7: what would be lost is shown and nothing changes; given up on a word, the server serves with what is left.
+/// D4, O7: a dry run shows what would be lost and changes nothing. After a confirmed discard, the
+/// server serves what is left.
 #[test]
 fn a_loss_is_shown_first_and_given_up_on_a_word() {
     let dir = oracle::fresh_dir("discard");

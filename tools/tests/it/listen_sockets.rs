@@ -1,4 +1,4 @@
-//! Tools come in through every door of a real server.
+//! The tools connect through every kind of listener of a real server.
 
 use std::path::Path;
 use std::process::Command;

@@ -20,7 +20,8 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Places for four nodes, of which the first are founded together. Each test has its own number, and by that its ports.
+    /// Slots for 4 nodes, of which the first are bootstrapped together. Each test has its own
+    /// number, which determines its ports.
     fn new(test: u16, founders: u16) -> Option<Self> {
         let (server, dir) = (Some(built::program("pinion")?), oracle::fresh_dir(&format!("upkeep-{test}")));
         let port = 12_000 + (std::process::id() % 64) as u16 * 200 + test * 5;

@@ -23,7 +23,7 @@ const LEVEL0_RUNS_MAX: usize = 20;
 /// How often a writer asks whether it may go on.
 const ASKED_EVERY: Duration = Duration::from_micros(500);
 
-/// See the module page.
+/// The LSM tree of fjall, as an engine of the storage benchmark.
 pub struct Fjall {
     dir: PathBuf,
     memtable_bytes: u64,

@@ -17,7 +17,7 @@ const MEMTABLES: usize = 4;
 /// How often it is asked whether background work is left.
 const ASKED_EVERY: Duration = Duration::from_micros(500);
 
-/// See the module page.
+/// RocksDB, as an engine of the storage benchmark.
 pub struct Rocks {
     dir: PathBuf,
     memtable_bytes: usize,

@@ -106,7 +106,7 @@ impl Node {
         raft.msgs.push(request);
     }
 
-    /// Appends as much of a tail as the rules of the module page allow.
+    /// Appends as much of another replica's tail as is safe, if this replica knows no leader.
     pub(super) fn take_tail(&mut self, mut tail: Tail) {
         let has_no_leader = self.leader().is_none() && self.raw.raft.state != StateRole::Candidate;
         if !has_no_leader

@@ -83,7 +83,7 @@ pub enum FrameError {
     /// Bytes changed, or are missing.
     #[error("its checksum does not fit: it was damaged on its way")]
     Checksum,
-    /// Fields that contradict one another under a sound checksum.
+    /// The checksum is valid, but fields contradict one another.
     #[error("its {0} is not possible")]
     Value(&'static str),
 }

@@ -6,7 +6,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::{Condition, Said};
 
-/// See the module page.
+/// One frame with the heartbeats and heartbeat responses of a core's groups for another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeats {
     pub from: ReplicaId,

@@ -10,7 +10,8 @@ use crate::directory::vacant::is_vacated;
 
 /// The usable parts of a replica.
 pub(super) struct Replica<'l> {
-    /// `None` if the tables cannot be opened, or must not be used. The boundary is then that of an empty tree.
+    /// `None` if the tables cannot be opened, or must not be used. The flush point is then that of
+    /// an empty tree.
     pub tree: Option<Tree>,
     pub flush_point: FlushPoint,
     pub state: State,

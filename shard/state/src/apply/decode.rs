@@ -183,7 +183,7 @@ impl Reading {
         state.time_ms = batch.header.stamp.time_ms;
     }
 
-    /// The kind of the next command, if there is one and its batch is sound so far.
+    /// The kind of the next command, if there is one and its batch is valid so far.
     pub fn next_kind(&self) -> Option<Kind> {
         let ahead = || Header::decode(&self.data[self.at..]).ok();
         self.batch.or_else(ahead).map(|header| header.kind)

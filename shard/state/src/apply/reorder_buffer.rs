@@ -1,4 +1,4 @@
-//! The commands in flight: a queue that executes them out of order and retires them in log order.
+//! The reorder buffer: it executes commands out of order, and retires them in log order.
 //!
 //! A command may start early once every earlier command that shares a key with it has retired. It
 //! then runs in a [`Tx`], which changes nothing, so that the disk reads of independent commands

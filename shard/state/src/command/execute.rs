@@ -1,7 +1,8 @@
-//! What a command does: a pure function of the command, the time and timestamp of its batch, and the rows it reads.
+//! Executes a command as a pure function of the command, the time and timestamp of its batch, and
+//! the rows that it reads.
 //!
-//! Nothing here knows a tree, a lane or a clock. A row that has expired, or was forgotten by a FLUSHALL, does not reach this
-//! module: it is absent.
+//! This module uses no tree, lane or clock. It sees a row as absent if the row has expired or a
+//! FLUSHALL has removed it.
 
 pub(crate) mod bits;
 mod expiry;

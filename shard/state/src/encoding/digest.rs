@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 /// Seeds the hash of a tombstone, so that it differs from that of an empty cell.
 const TOMBSTONE: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// See the module page.
+/// An order-independent hash of all row versions that a state machine has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Digest(pub u128);
 

@@ -81,7 +81,7 @@ pub enum FormatError {
         /// The one we know.
         known: u32,
     },
-    /// Values that contradict one another under a sound checksum.
+    /// The checksum is valid, but values contradict one another.
     #[error("its {0} is not possible")]
     Value(&'static str),
 }

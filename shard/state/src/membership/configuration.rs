@@ -29,7 +29,7 @@ use crate::limits::{MEMBERS_MAX, NODES_MAX, READERS_MAX, SYSTEM_VOTERS};
 use crate::membership::members::{Level, Members};
 use crate::membership::placement::{Placement, Rule};
 
-/// See the module page.
+/// The replicas of a group: which of them vote, and which members should have one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
     /// Of its entry; 0 as the group was founded.

@@ -1,8 +1,9 @@
-//! On which members a group has its replicas, when that is not on all of them.
+//! Decides which members hold the replicas of a group, if not all of them do.
 //!
-//! The members stand in a ring, by their ids. A data group is founded on as many of them in a row as the replication factor says, beginning
-//! at its own number; or where the founders were [told](VoterSet) to. Later a replica moves only to a member that is new, or from one that is gone, or on the word of an operator
-//! or the scheduler.
+//! The members form a ring in the order of their ids. At bootstrap, a data group is placed on as
+//! many consecutive members as the replication factor says, beginning at its own number. Explicit
+//! [voter sets](VoterSet) override that. Later, a replica moves only to a new member, away from a
+//! removed one, or at the request of an operator or the scheduler.
 
 use pinion_wal::GroupId;
 

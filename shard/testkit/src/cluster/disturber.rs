@@ -1,4 +1,4 @@
-//! Brings a [`Plan`] about, on whatever can suffer it.
+//! Executes a fault [`Plan`] against any simulated cluster that supports its faults.
 
 use std::collections::VecDeque;
 
@@ -29,7 +29,7 @@ pub trait Subject {
     fn begin(&mut self, change: Change) -> Result<bool, String>;
 }
 
-/// See the module page.
+/// Injects the faults of a [`Plan`] when they are due.
 pub struct Disturber<'a> {
     steps: &'a [PlannedFault],
     last_ms: u64,

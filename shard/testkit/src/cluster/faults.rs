@@ -1,4 +1,4 @@
-//! What faults do to a cluster of groups.
+//! Applies each kind of fault to the simulated cluster.
 
 use pinion_io::Mono;
 use pinion_state::CLOCK_GROUP;

@@ -1,8 +1,9 @@
-//! Clients that count, and what their answers must be.
+//! Simulated clients that increment counters, and the checks of their replies.
 //!
-//! Each group has a counter. An increment answers a value that nobody else was answered; it lies above every value that had been
-//! answered before the increment was asked for, and so does a read, or at it. Neither exceeds the number of increments that may have
-//! been carried out by then. An operation without an answer may have been carried out, then or later.
+//! Each group has a counter. An increment returns a unique value, above every value that was
+//! returned before the increment was sent. A read returns at least the highest such value. Neither
+//! exceeds the number of increments that may have executed by then. An operation without a reply
+//! may have executed, or may execute later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +79,7 @@ impl Asked {
     }
 }
 
-/// See the module page.
+/// The operations of the simulated clients, and what their replies reveal about each counter.
 #[derive(Clone)]
 pub(super) struct History {
     rng: fastrand::Rng,

@@ -1,4 +1,4 @@
-//! What must hold after every turn, whatever clients are told.
+//! Checks the invariants of replication after every turn, independently of the replies to clients.
 //!
 //! | of | what holds |
 //! |---|---|

@@ -11,7 +11,7 @@ use raft::eraftpb::MessageType;
 
 use super::plan::Weather;
 
-/// See the module page.
+/// Carries messages between simulated nodes, and injects network faults.
 pub(super) struct Network {
     rng: fastrand::Rng,
     pub weather: Weather,
@@ -19,7 +19,8 @@ pub(super) struct Network {
     calm_at: Mono,
     /// Who hands the leadership of a data group over before this moment hears nothing until then.
     pub deafens: Mono,
-    /// A node whose word to take a leadership over arrives at the beginning of this time, and who hears nothing throughout it.
+    /// A node that receives the order to take over a leadership at the start of this period, and
+    /// nothing else during it.
     pub detained: Option<(usize, Range<Mono>)>,
     /// What a frame takes at least.
     pub delay_micros_min: u64,

@@ -1,4 +1,4 @@
-//! A place for a node: it runs there, or what its disk kept waits.
+//! The slot of one simulated node. It holds the running node, or its disk image while it is down.
 
 use pinion_io::{Mono, SimClock};
 use pinion_testkit::disk::Image;
@@ -7,7 +7,7 @@ use super::history::Asked;
 use super::plan::Trouble;
 use crate::crash::{SimNode, SimOptions};
 
-/// See the module page.
+/// A running simulated node, or the disk image of a stopped one.
 pub(super) struct NodeSlot {
     pub options: SimOptions,
     pub node: Option<SimNode>,

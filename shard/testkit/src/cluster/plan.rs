@@ -1,7 +1,8 @@
-//! What is done to a cluster, and when: drawn from a seed beforehand, so that single faults can be left out of it.
+//! The fault plan of a simulation. A seed generates it in advance, so that single faults can be
+//! omitted.
 //!
-//! Each seed has its own kinds of faults, and some have none. Every third one changes the cluster itself, again and again, with other
-//! faults in between.
+//! Each seed has its own kinds of faults, and some have none. Every third seed changes the
+//! cluster's topology repeatedly, with other faults in between.
 
 use std::fmt;
 
@@ -84,7 +85,8 @@ pub enum Fault {
         /// For how long.
         millis: u64,
     },
-    /// The leadership of a data group is handed over. The word to take it comes late, and who gave it hears nothing then.
+    /// The leadership of a data group is transferred. The order to take over arrives late, and the
+    /// old leader then receives nothing.
     HandOverLate {
         /// The group.
         group: usize,
@@ -241,7 +243,7 @@ impl Plan {
     pub fn draw(seed: u64) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x706c_616e);
         let changes = seed.is_multiple_of(3);
-        // One that was founded alone gets company first.
+        // A cluster that was bootstrapped with 1 node grows first.
         let nodes = [if changes { 1 } else { 3 }, 3, 3, 5][rng.usize(..4)];
         let places = if changes { MEMBERS_MAX } else { nodes };
         let size = Size { nodes, places, groups: rng.u32(1..=4), spreads: rng.u8(..4) > 0 };

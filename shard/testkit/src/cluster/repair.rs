@@ -1,4 +1,4 @@
-//! Disks that are damaged while their nodes are down, and what the others can do about it.
+//! Damages the disks of stopped nodes, and tests the repair from other replicas.
 
 use pinion_shard::{Groups, ReplicaHealth};
 use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, FIRST_DATA_GROUP};

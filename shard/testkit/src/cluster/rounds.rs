@@ -1,8 +1,12 @@
-//! What leases may rest on, as one sees it who reads every heartbeat and every answer.
+//! Checks leases against all heartbeats and heartbeat responses.
 //!
-//! Who answers a heartbeat gives nobody its vote for the time of a lease, counted from when that heartbeat was sent; and a lease lasts no
-//! longer than a quorum has promised that, and none holds in a term in which somebody was told to take over, which voids these promises
-//! whenever it arrives. Each is broken long before a client can be told anything old.
+//! - A replica that answers a heartbeat grants no vote for the duration of a lease, counted from
+//!   when that heartbeat was sent.
+//! - A lease lasts no longer than a quorum has promised that.
+//! - No lease holds in a term in which a replica was told to take over. That message voids the
+//!   promises whenever it arrives.
+//!
+//! A bug violates these rules long before a client can see a stale read.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +19,7 @@ use pinion_state::limits::LEASE_MS;
 use pinion_wal::GroupId;
 use raft::eraftpb::MessageType;
 
-/// See the module page.
+/// The heartbeat rounds of each group, and the promises that replicas made by answering them.
 #[derive(Default)]
 pub(super) struct Rounds(BTreeMap<GroupId, OfGroup>);
 

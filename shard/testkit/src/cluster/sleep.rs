@@ -1,4 +1,4 @@
-//! Groups that nobody uses, and what wakes them.
+//! Tests of quiescence: idle groups sleep, and work or a failure wakes them.
 
 use pinion_shard::Groups;
 use pinion_state::FIRST_DATA_GROUP;
@@ -39,7 +39,7 @@ fn unused_groups_sleep_and_wake() {
         let (mut cluster, mut history) = sleeping(seed);
         let sent = cluster.network.sent();
         rest(&mut cluster, 1_000).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
-        // Heartbeats of the two system groups, pulses, and the time.
+        // Raft heartbeats of the 2 system groups, liveness heartbeats, and the time.
         let sent = cluster.network.sent() - sent;
         assert!(sent < 200, "seed {seed}: {sent} frames in a second");
         let done = history.done();

@@ -1,4 +1,4 @@
-//! What chance brings about too rarely, arranged.
+//! Scripted scenarios that random simulation reaches too rarely.
 
 use pinion_state::{BatchBuilder, CLOCK_GROUP, Command, CoreId, FIRST_DATA_GROUP, Key, Kind, Origin};
 use pinion_testkit::disk::{Fault, Image, PATTERNS, Rule};

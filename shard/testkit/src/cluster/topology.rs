@@ -1,4 +1,5 @@
-//! Nodes that come, go, lose their disks for ever and are replaced, and leaderships that are handed over.
+//! Topology changes: nodes join, leave, lose their disks and are replaced, and leaderships are
+//! transferred.
 
 use pinion_io::Mono;
 use pinion_shard::{Groups, ReplicaHealth};

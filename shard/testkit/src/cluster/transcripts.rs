@@ -1,7 +1,10 @@
-//! What the replicas of a group tell each other, as text: `testdata/transcripts`. With `PINION_BLESS` set the files are written anew.
+//! Compares the messages between the replicas of a group with the golden files in
+//! `testdata/transcripts`. Set `PINION_BLESS` to rewrite the files.
 //!
-//! Nodes go in step here and their disks take no time, so that a transcript changes with the protocol and with nothing else: in a round each
-//! takes what was sent in the one before, and when nothing is under way all clocks tick. Heartbeats, sleep and the system groups are left out.
+//! The nodes run in lockstep and their disks take no time, so that only a change of the protocol
+//! changes a transcript. In each round, a node receives what was sent in the previous one. When no
+//! message is in flight, all clocks tick. Transcripts omit heartbeats, quiescence and the system
+//! groups.
 
 use bytes::Bytes;
 use pinion_shard::consensus::peer::{Frame, Outgoing, Part, Said, Transfer};

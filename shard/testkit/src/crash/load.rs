@@ -1,7 +1,7 @@
-//! The load of the crash harness, and the model that says what must be there after a crash.
+//! The load of the crash harness, and the model of what must survive a crash.
 //!
-//! Every batch counts up a counter of its group, so that the number of batches that survived can be read, and a batch
-//! executed twice is seen.
+//! Every batch increments a counter of its group. The counter shows how many batches survived, and
+//! reveals a batch that was executed twice.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -43,7 +43,7 @@ struct GroupLoad {
     open: VecDeque<usize>,
 }
 
-/// See the module page.
+/// Generates the batches of a crash test, and keeps the model of each group.
 #[derive(Clone, Debug)]
 pub struct Load {
     rand: fastrand::Rng,

@@ -97,7 +97,7 @@ impl Ticks for Units {
     }
 }
 
-/// See the module page.
+/// A simulated node: the groups of all its cores, with a simulated disk and clock.
 pub struct SimNode {
     disk: Disk,
     tasks: Tasks,

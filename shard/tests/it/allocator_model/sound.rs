@@ -1,4 +1,4 @@
-//! The word as it is, on the model's atomics.
+//! The unchanged timestamp allocator, on the atomics of the model checker.
 
 pub mod sync {
     pub use loom::hint::spin_loop;

@@ -1,4 +1,4 @@
-//! The word with its fences planted away.
+//! The timestamp allocator with a planted bug that removes its fences.
 
 pub mod sync {
     pub use loom::hint::spin_loop;

@@ -1,4 +1,7 @@
-//! What becomes of packets between nodes. The switch has no clock and no socket: it is given what came and when, and asked what is due.
+//! Decides whether and when each packet between nodes is delivered.
+//!
+//! The switch has no clock and no socket. The caller passes in packets with their arrival times,
+//! and asks which are due.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,14 +1,15 @@
-//! A disk in memory behind a file system that a real process uses, and that can lose its power.
+//! An in-memory disk that can lose power. A real process uses it through a FUSE file system.
 //!
-//! The kernel's requests are carried out on the [`Image`] of the simulated disk, so what survives is decided by the same
-//! code as in the simulator. The file system is mounted nowhere: it has no name in the tree of files, only a descriptor,
-//! and is reached through `/proc/PID/fd`. It ends with this process, however that ends; who still uses it then gets
-//! errors, and nothing is left to be unmounted.
+//! The kernel's requests run against the [`Image`] of the simulated disk, so the same code as in
+//! the simulator decides what survives. The disk can also be slow or full for a while
+//! ([`Trouble`]).
 //!
-//! Beside its power it can lose its speed and its free space for a while ([`Trouble`]).
+//! The file system has no mount point, only a descriptor, and is reached through `/proc/PID/fd`. It
+//! ends with this process, however that ends. Remaining users then get errors, and nothing has to
+//! be unmounted.
 //!
-//! Only what a data directory needs is served. Files hold whole blocks, as those opened for direct I/O do: behind what writes a part of one
-//! (a server's process id into its lock file) stand zeros.
+//! It supports only what a data directory needs. Files hold whole blocks, as with direct I/O. A
+//! write of part of a block, such as the process id in the lock file, is padded with zeros.
 #![expect(
     clippy::disallowed_methods,
     reason = "a device beside the server, with a thread and a file of its own"

@@ -1,4 +1,4 @@
-//! What the kernel asks of a file system in user space, as bytes (FUSE 7.31 and later, `linux/fuse.h`).
+//! The wire format of FUSE requests and replies (FUSE 7.31 and later, `linux/fuse.h`).
 //!
 //! | message | bytes |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Many clients on one thread: their sockets, what they asked, and whether the answers were right.
+//! Drives many clients on one thread, tracks their requests and checks the replies.
 
 use std::collections::VecDeque;
 use std::io;
@@ -94,7 +94,7 @@ impl Faults {
     }
 }
 
-/// The clients. See the module page.
+/// A set of clients that one thread drives with epoll.
 pub struct Crowd {
     server: SocketAddr,
     login: Login,

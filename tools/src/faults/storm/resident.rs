@@ -1,4 +1,4 @@
-//! How much memory the server has, read from the kernel while it is under way.
+//! Samples the resident memory of the running server, as the kernel reports it.
 
 use std::time::Duration;
 

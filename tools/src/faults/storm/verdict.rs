@@ -1,4 +1,4 @@
-//! What a storm came to, and whether that is good.
+//! The results of a storm, and whether they pass.
 
 use std::fmt::Write as _;
 

@@ -1,12 +1,12 @@
-//! A real server on a small file system that is filled up under it.
+//! Fills a small file system while a real server runs on it.
 //!
-//! Each round takes the next choice of cores, and has three lives under the load of the torture:
+//! Each round takes the next choice of cores, and starts the server 3 times under the torture load:
 //!
-//! | life | what happens | what must hold |
+//! | run | what happens | what must hold |
 //! |---|---|---|
-//! | first | the disk is filled; the server is killed | writes are refused with NOSPACE, and none of those is ever seen; reads are served |
-//! | second | it starts on the full disk; then there is room again | everything acknowledged is there; writes are taken again, without a restart |
-//! | third | the disk is filled, and there is room again | the same of a server that has met the full disk in the midst of its work |
+//! | 1 | the disk fills; the server is killed | writes fail with NOSPACE and are never visible; reads succeed |
+//! | 2 | it starts on the full disk; space is freed | no acknowledged write is lost; writes resume without a restart |
+//! | 3 | the disk fills; space is freed | the same, for a server that met the full disk while running |
 #![expect(clippy::disallowed_methods, reason = "a tool beside the server: threads and clocks are its own")]
 
 use std::fmt;

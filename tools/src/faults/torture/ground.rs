@@ -1,4 +1,4 @@
-//! What the data of a tortured server lie on.
+//! The storage that holds the data directory of the server in a torture test.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! The load of a life: writers that own their keys, and an observer that reads everyone's.
+//! The load during one run of the server: writers that own their keys, and an observer that reads
+//! all keys.
 
 use std::io;
 use std::time::Duration;
