@@ -215,7 +215,7 @@ pub enum RecoveryError {
 /// Examines a directory and reads all its tables. Returns `None` if it already is a single-node
 /// cluster, no group is to be emptied, and no damage could hide other members.
 ///
-/// Opening logs and trees writes to them. Pass a [`DryRun`](pinion_io::disk::rehearsal::DryRun)
+/// Opening logs and trees writes to them. Pass a [`DryRun`](pinion_io::disk::dry_run::DryRun)
 /// to leave the directory as it is.
 ///
 /// # Errors

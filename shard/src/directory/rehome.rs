@@ -176,7 +176,7 @@ fn dir_of(log: LogId) -> String {
 /// A group, the log that counts, and the one it belongs into.
 struct Move {
     group: GroupId,
-    /// `None` for a group that is being founded.
+    /// `None` for a group that is being bootstrapped.
     from: Option<LogId>,
     to: LogId,
     /// Higher than that of any copy.
@@ -236,7 +236,7 @@ fn refuse_damaged(
     })
 }
 
-/// Writes every group that moves or is founded into its new log, durably.
+/// Writes every group that moves or is bootstrapped into its new log, durably.
 async fn carry(logs: &mut Logs, moves: &[Move]) -> Result<(), RehomeError> {
     for Move { group, from, to, home } in moves.iter().filter(|step| step.from != Some(step.to)) {
         let held = from.and_then(|from| logs.get_mut(&from)?.recovered.groups.remove(group));

@@ -29,7 +29,7 @@ pub(crate) fn needs_no_tree(layout: &Layout, group: GroupId, log: &RecoveredGrou
         && (is_vacated(log) || (is_unused && !layout.first_configuration(group).has(layout.replica())))
 }
 
-/// The boundary of a tree that lacks the rows up to `last`, because its replica was removed.
+/// The flush point of a tree that lacks the rows up to `last`, because its replica was removed.
 pub(crate) fn hollow_flush_point(last: LogPoint, configuration: Option<Configuration>) -> FlushPoint {
     let mut state = State::default();
     (state.configuration, state.copied, state.hollow) = (configuration, true, true);

@@ -15,7 +15,7 @@
 //! | `Prepare` and `Commit` pass only while their locks hold, and are logged in that term | T9 |
 //! | a new leader lets nothing pass before it has the prepared locks | T11 |
 //!
-//! While no transaction is about, the gate is open and looks at nothing.
+//! While no transaction is active, the gate is open and checks nothing.
 
 mod keys;
 mod local;

@@ -23,7 +23,8 @@ impl Group {
 
     /// Whether its term and the end of its log are all that it must keep.
     pub fn may_close(&self) -> bool {
-        // Rows are removed at a later boundary. An idle group has none if the tables hold its last entry.
+        // Rows are removed at a later flush point. An idle group has none if the tables hold its
+        // last entry.
         let is_flushed_copy = self.releasing_notice().is_some()
             && self.machine.apply.tree().flushed_index() == self.node.last().index;
         let is_idle = self.state.is_running() && !self.node.is_leader() && self.node.is_settled();

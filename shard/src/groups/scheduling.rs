@@ -104,7 +104,8 @@ impl Groups {
     }
 
     /// Whether the scheduler, and not the ring, gives a new member its replicas. The ring knows nothing
-    /// of zones, sizes or earlier moves, so it serves only while the catalog is as it was founded.
+    /// of zones, sizes or earlier moves, so it serves only while the catalog is as it was
+    /// bootstrapped.
     pub(super) fn scheduler_fills_new_members(&self) -> bool {
         let balances = self.scheduling.settings_if_enabled(Kind::SizeBalance).is_some();
         balances && self.catalog().is_some_and(|catalog| catalog.version > 0)

@@ -143,7 +143,7 @@ impl Apply {
     /// The state machine as the tables of `tree` hold it: at `flush_point`. The first entry to submit is the one after it.
     ///
     /// # Errors
-    /// When the state in the boundary was written by a newer version.
+    /// When the state in the flush point was written by a newer version.
     pub fn open(
         tree: Tree,
         flush_point: &FlushPoint,
@@ -552,7 +552,8 @@ impl Apply {
         self.sealing = false;
     }
 
-    /// The boundary after the last applied entry, with this state. The memtable receives the cached replies.
+    /// The flush point after the last applied entry, with this state. The memtable receives the
+    /// cached replies.
     #[inline(never)]
     fn flush_point(&mut self, mut state: State) -> FlushPoint {
         state.replies = self.replies.flush(&mut self.store, state.last).into();

@@ -1,8 +1,8 @@
 //! The catalog: which group owns which slots, and the jobs that change that.
 //!
 //! The catalog is replicated state of group 0. Its leader logs each change as a [`Delta`], and every
-//! node follows that log. Until the first change, the catalog is what the file `NODE` was founded
-//! with. `docs/internals/ranges.md` explains the protocol.
+//! node follows that log. Until the first change, the catalog is what the file `NODE` was
+//! bootstrapped with. `docs/internals/ranges.md` explains the protocol.
 //!
 //! | module | job |
 //! |---|---|
@@ -81,7 +81,7 @@ pub struct GroupRecord {
     /// When its last job ended, in the oracle's time.
     #[serde(default)]
     pub changed_ms: u64,
-    /// Where it began, unless the cluster was founded with it.
+    /// Where it began, unless the cluster was bootstrapped with it.
     #[serde(rename = "founding", default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Voters>,
 }
@@ -158,7 +158,7 @@ impl Job {
 }
 
 impl Catalog {
-    /// Version 0: the groups that a cluster was founded with.
+    /// Version 0: the groups that a cluster was bootstrapped with.
     #[must_use]
     pub fn founded(layout: &Layout) -> Self {
         let record = |slots| GroupRecord { slots, epoch: FIRST_EPOCH, ..GroupRecord::default() };

@@ -11,7 +11,7 @@ newtype! {
     pub NodeId(u64)
 }
 newtype! {
-    /// A cluster. Chosen when it is founded.
+    /// A cluster. Chosen when it is bootstrapped.
     pub ClusterId(u128)
 }
 newtype! {

@@ -28,11 +28,11 @@ use crate::{Configuration, SLOT_COUNT, Slot};
 pub const FEATURE_LEVEL: u32 = 3;
 /// What a node needs that stands alone …
 const FEATURE_LEVEL_ALONE: u32 = 1;
-/// … one that was founded together with others …
+/// … one that was bootstrapped together with others …
 const FEATURE_LEVEL_REPLICATED: u32 = 2;
 /// … and one that joined them later.
 const FEATURE_LEVEL_JOINED: u32 = 3;
-/// The incarnation of replicas that were founded.
+/// The incarnation of replicas that were bootstrapped.
 pub const FIRST_INCARNATION: u16 = 1;
 /// Data groups per core, unless the first start says otherwise.
 pub const DATA_GROUPS_PER_CORE: u32 = 4;
@@ -89,24 +89,25 @@ pub struct Layout {
     pub cluster: ClusterId,
     /// This node.
     pub node: NodeId,
-    /// How often its replicas were founded anew; part of every replica id.
+    /// How often its replicas were bootstrapped again; part of every replica id.
     pub incarnation: u16,
     /// The features that may be used.
     pub feature_level: u32,
     /// Cores that the groups are homed on.
     pub cores: u16,
     /// A move of the groups to so many cores has begun and is not finished: any log may hold any of them. Equal to
-    /// `cores` in a directory that is being founded: no log need hold any.
+    /// `cores` in a directory that is being bootstrapped: no log need hold any.
     pub moving_to: Option<u16>,
-    /// The data groups that the cluster was founded with, by their slots. The [catalog](crate::catalog) has the current ranges.
+    /// The data groups that the cluster was bootstrapped with, by their slots. The
+    /// [catalog](crate::catalog) has the current ranges.
     pub groups: Vec<GroupSpec>,
-    /// The members with which the cluster was founded, by the ids of their replicas.
+    /// The members with which the cluster was bootstrapped, by the ids of their replicas.
     pub founders: Vec<ReplicaId>,
     /// Voters of each data group; `None`: one on every member.
     pub replication_factor: Option<u8>,
     /// On which founders the data groups begin, in turn; without any they are spread evenly.
     pub placement: Vec<VoterSet>,
-    /// `None` while the node has just the groups that it was founded with.
+    /// `None` while the node has just the groups that it was bootstrapped with.
     pub homes: Option<Homes>,
 }
 
@@ -154,7 +155,7 @@ impl Layout {
         layout
     }
 
-    /// The data group that owned a slot when the cluster was founded.
+    /// The data group that owned a slot when the cluster was bootstrapped.
     #[must_use]
     pub fn group_of(&self, slot: Slot) -> &GroupSpec {
         let position = self.groups.partition_point(|group| group.slots.end <= slot.0);
@@ -170,7 +171,7 @@ impl Layout {
         }
     }
 
-    /// A data group that the cluster was founded with.
+    /// A data group that the cluster was bootstrapped with.
     #[must_use]
     pub fn spec(&self, group: GroupId) -> Option<&GroupSpec> {
         let at = self.groups.binary_search_by_key(&group, |spec| spec.id).ok()?;
@@ -190,7 +191,7 @@ impl Layout {
         ReplicaId::new(self.node, self.incarnation)
     }
 
-    /// The members of the cluster when it was founded.
+    /// The members of the cluster when it was bootstrapped.
     #[must_use]
     pub fn first_members(&self) -> Members {
         Members { replicas: self.founders.clone(), ..Members::default() }
@@ -203,7 +204,7 @@ impl Layout {
         Rule { group, factor: if group < FIRST_DATA_GROUP { NODES_MAX } else { factor } }
     }
 
-    /// The configuration of a group when it was founded.
+    /// The configuration of a group when it was bootstrapped.
     #[must_use]
     pub fn first_configuration(&self, group: GroupId) -> Configuration {
         if let Some(voters) = self.homes.as_ref().and_then(|homes| homes.get(group)?.bootstrap.as_ref()) {

@@ -61,7 +61,8 @@ pub const REPLICATION_FACTOR: u8 = 3;
 pub const ATTENDED_TICKS: usize = 200;
 /// No operator leaves a group with fewer voters.
 pub const VOTERS_MIN: usize = 2;
-/// [Sets of voters](crate::placement::VoterSet) that a cluster is founded with: seven nodes make 35 of three.
+/// [Sets of voters](crate::placement::VoterSet) that a cluster is bootstrapped with: seven nodes
+/// make 35 of three.
 pub const VOTER_SETS_MAX: usize = 64;
 /// A member without a replica that hears nothing of the leader asks for it every so many ticks.
 pub const SEEK_TICKS: usize = 5;

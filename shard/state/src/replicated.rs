@@ -37,11 +37,12 @@ const VERSION: u16 = 1;
 /// Added to the version when the commands of the entry after the flush point are executed up to the
 /// last timestamp. The fields stay the same.
 const WITHIN: u16 = 1;
-/// More in it, when the rows were copied from another replica.
+/// Added to the version when the rows were copied from another replica.
 const COPIED: u16 = 2;
-/// More in it, when the replicas or the feature level have changed: versions of the program that know nothing of that must not open the group.
+/// Added to the version when the replicas or the feature level have changed. Releases that do not
+/// know of configurations must not open the group.
 const CONFIGURED: u16 = 4;
-/// More in it, when the replica has moved away.
+/// Added to the version when the replica has moved away.
 const HOLLOW: u16 = 8;
 /// Added to the version when each flush mark is stored with its database and span.
 const SPANNED: u16 = 16;
@@ -66,7 +67,7 @@ const VERSION_MAX: u16 = VERSION + (2 * ACCOUNTS - 1);
 /// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// The replicas of the group; `None`: those that it was founded with.
+    /// The replicas of the group; `None`: those that it was bootstrapped with.
     pub configuration: Option<Configuration>,
     /// No read and no transaction below it will come.
     pub safe_point: Timestamp,
@@ -219,7 +220,7 @@ impl State {
         self.tenure.pins.all()
     }
 
-    /// Of group 0: the catalog, unless it is still the one that the cluster was founded with.
+    /// Of group 0: the catalog, unless it is still the one that the cluster was bootstrapped with.
     #[must_use]
     pub fn catalog(&self) -> Option<&Catalog> {
         self.catalog.as_deref()

@@ -164,7 +164,7 @@ impl std::ops::AddAssign for Report {
 /// How large a cluster is.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
-    /// Nodes with which it is founded.
+    /// Nodes with which it is bootstrapped.
     pub nodes: usize,
     /// Nodes that it may have.
     pub places: usize,

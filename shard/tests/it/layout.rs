@@ -40,7 +40,8 @@ fn later_flags_do_not_change_the_layout() {
     assert!(matches!(open(&mut sim, &wanted(1, Some(20_000))), Err(LayoutError::Limit { .. })));
 }
 
-/// D3: damage to the file is refused, never used; a directory that lost it is not founded anew.
+/// D3: damage to the file is refused, never used; a directory that lost it is not bootstrapped
+/// again.
 #[test]
 fn damage_and_loss_are_refused() {
     let mut sim = SimDisk::new(1, Faults::default());
@@ -55,8 +56,8 @@ fn damage_and_loss_are_refused() {
     assert!(matches!(open(&mut sim, &wanted(2, None)), Err(LayoutError::Lost { .. })));
 }
 
-/// D5: a crash at any operation of founding or replacing leaves the old layout or the new one, and what was
-/// reported as done stays.
+/// D5: a crash at any operation of bootstrapping or replacing leaves the old layout or the new one,
+/// and what was reported as done stays.
 #[test]
 fn a_crash_leaves_the_old_layout_or_the_new_one() {
     let mut points = 0;

@@ -12,7 +12,7 @@ use crate::directory::replay::{Stuck, replay_all};
 
 /// Applies each group's entries after its tables, committed or not. Returns its last entry and its digest.
 ///
-/// This writes to the directory, so pass a copy or a [`DryRun`](pinion_io::disk::rehearsal::DryRun).
+/// This writes to the directory, so pass a copy or a [`DryRun`](pinion_io::disk::dry_run::DryRun).
 ///
 /// # Errors
 /// When the directory cannot be read, or an entry cannot be executed.

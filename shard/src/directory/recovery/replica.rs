@@ -15,10 +15,10 @@ pub(super) struct Replica<'l> {
     pub tree: Option<Tree>,
     pub flush_point: FlushPoint,
     pub state: State,
-    /// The entries after the boundary, committed or not.
+    /// The entries after the flush point, committed or not.
     pub tail: &'l [Entry],
     log: Option<&'l RecoveredGroup>,
-    /// Whether the log contains the boundary.
+    /// Whether the log contains the flush point.
     is_continued: bool,
     is_emptied: bool,
 }
@@ -36,7 +36,7 @@ impl<'l> Replica<'l> {
         let (tree, flush_point, state) = tables
             .map_or_else(Default::default, |(tree, flush_point, state)| (Some(tree), flush_point, state));
         let tail = log.and_then(|log| entries_after(log, &flush_point));
-        // A hollow tree has a boundary, but none of the rows before it.
+        // A hollow tree has a flush point, but none of the rows before it.
         let usable = tail.filter(|_| !state.hollow && !is_emptied).unwrap_or_default();
         Ok(Self { tree, flush_point, state, tail: usable, log, is_continued: tail.is_some(), is_emptied })
     }
@@ -128,8 +128,8 @@ pub(super) async fn open_tables(
     }
 }
 
-/// The entries after a boundary, if the log contains the boundary's entry. Otherwise they belong to
-/// another history, or some are missing in between.
+/// The entries after a flush point, if the log contains the flush point's entry. Otherwise they
+/// belong to another history, or some are missing in between.
 pub(super) fn entries_after<'l>(log: &'l RecoveredGroup, flush_point: &FlushPoint) -> Option<&'l [Entry]> {
     let covered = usize::try_from(flush_point.index.next().0.checked_sub(log.first.0)?).ok()?;
     let (before, after) = log.entries.split_at_checked(covered)?;

@@ -163,7 +163,7 @@ impl Rewrite<'_> {
         self.newest_ms = self.newest_ms.max(state.time_ms);
     }
 
-    /// Moves all that is kept of a group into its tables, durably. Returns their boundary.
+    /// Moves all that is kept of a group into its tables, durably. Returns their flush point.
     fn tables(&mut self, group: GroupId, log: &RecoveredGroup) -> Result<FlushPoint, RecoveryError> {
         let disk = self.directory.disk.clone();
         let (mut workspace, replica, tree) = self.replica(group, log)?;
@@ -186,7 +186,8 @@ impl Rewrite<'_> {
         Ok(flush_point)
     }
 
-    /// A boundary after both the log and the tables of a group, at which this node is its only member.
+    /// A flush point after both the log and the tables of a group, at which this node is its only
+    /// member.
     fn flush_point_after(&self, log: &RecoveredGroup, tables: &FlushPoint, mut state: State) -> FlushPoint {
         // The new term keeps a rerun from taking old entries for a continuation of these tables.
         let (last, last_term) =

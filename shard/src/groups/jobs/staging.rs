@@ -3,7 +3,7 @@
 //!
 //! | invariant | reason |
 //! |---|---|
-//! | a checkpoint counts only if its boundary has the fence | all replicas must adopt the same rows (S5) |
+//! | a checkpoint counts only if its flush point has the fence | all replicas must adopt the same rows (S5) |
 //! | a replica of the target that has none asks its leader for a snapshot | it must not serve without the rows |
 
 use pinion_io::disk::Disk;

@@ -62,7 +62,7 @@ struct Queued {
     entry: LogIndex,
     data: Bytes,
     item: Item,
-    /// The number of steps that must have retired before it starts.
+    /// The number of items that must have retired before it starts.
     after: u64,
     progress: Progress,
     /// Runs that ended with a failed disk read.
@@ -116,15 +116,15 @@ struct Launcher {
 pub(super) struct ReorderBuffer {
     pub metrics: Metrics,
     steps: VecDeque<QueuedWork>,
-    /// Steps retired so far. Steps are numbered from 1, so the front has the next number.
+    /// Items retired so far. Items are numbered from 1, so the front has the next number.
     retired: u64,
-    /// The number of the newest step with each key hash. Retired steps may linger.
+    /// The number of the newest item with each key hash. Retired items may linger.
     newest_by_key: FxHashMap<u64, u64>,
-    /// The number of the newest step that every later one waits for.
+    /// The number of the newest item that every later one waits for.
     barrier: u64,
     /// Encoded bytes of the queued commands.
     queued_bytes: usize,
-    /// Whether a step was added or retired since the last search for commands to start.
+    /// Whether an item was added or retired since the last search for commands to start.
     has_changed: bool,
     launcher: Launcher,
 }
@@ -220,7 +220,7 @@ impl ReorderBuffer {
         Ok(())
     }
 
-    /// Registers the keys of the next step, and returns the number of the last step it depends on.
+    /// Registers the keys of the next item, and returns the number of the last item it depends on.
     fn order(&mut self, work: &Work<'_>) -> u64 {
         let number = self.retired + self.len() as u64 + 1;
         let (mut after, mut keys) = (self.barrier, 0);
@@ -241,7 +241,7 @@ impl ReorderBuffer {
         if planted::is("key-order-ignored") { 0 } else { after }
     }
 
-    /// Finishes and removes the front step if it can. Without `may_write`, only controls begin.
+    /// Finishes and removes the front item if it can. Without `may_write`, only controls begin.
     pub fn retire(
         &mut self,
         store: &mut Store,

@@ -243,7 +243,8 @@ impl ReplyCache {
         }
     }
 
-    /// Moves all replies to the memtable before it is sealed. Returns what its boundary has to store.
+    /// Moves all replies to the memtable before it is sealed. Returns what its flush point has to
+    /// store.
     pub fn flush(&mut self, store: &mut Store, at: Timestamp) -> Vec<u8> {
         let mut out = Vec::new();
         if store.state.level() < Level::LONG_MEMBERS

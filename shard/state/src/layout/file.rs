@@ -32,7 +32,7 @@ pub enum LayoutError {
         /// A name that only a data directory has.
         found: String,
     },
-    /// The flags ask for another number of groups than the directory was founded with.
+    /// The flags ask for another number of groups than the directory was bootstrapped with.
     #[error(
         "this directory was founded with {stored} data groups and cannot be opened with {wanted}: leave the number of groups out, or choose another directory"
     )]
@@ -92,7 +92,7 @@ pub fn open<'a>(disk: &'a Disk, wanted: &'a Wanted) -> BoxFuture<'a, Result<Layo
             if let Some(found) = names.into_iter().find(|n| n.starts_with("log-") || n.starts_with("tree-")) {
                 return Err(LayoutError::Lost { found });
             }
-            // The directory counts as being founded until `rehome` has created its logs.
+            // The directory counts as being bootstrapped until `rehome` has created its logs.
             let layout = Layout { moving_to: Some(wanted.cores), ..Layout::found(wanted) };
             store(disk, &layout).await?;
             return Ok(layout);

@@ -11,13 +11,13 @@
 //! | 24 | 16 | cluster id |
 //! | 40 | 8 | node id |
 //! | 48 | 2 | cores that the groups are homed on |
-//! | 50 | 2 | cores to which a move of the groups has begun; 0: none is under way; as before: it is being founded |
+//! | 50 | 2 | cores to which a move of the groups has begun; 0: none is under way; as before: it is being bootstrapped |
 //! | 52 | 2 | number of data groups |
 //! | 54 | 1 | replication factor; 0: every member |
 //! | 55 | 1 | sets of voters in the placement |
 //! | 56 | 8 each | data groups: id (4), first slot (2), slot after the last (2) |
 //! | | 1 each | those sets: a bit for each founder, the lowest for the lowest id |
-//! | | 8 each | up to `length`: the replicas with which every group was founded, but for that of this node; feature levels 2 and 3 |
+//! | | 8 each | up to `length`: the replicas with which every group was bootstrapped, but for that of this node; feature levels 2 and 3 |
 //! | | any, then 4 | version 3: the [homes](super::Homes) as JSON, and their length. The founders end before them |
 //!
 //! The file is padded with zeros to whole blocks.

@@ -1,4 +1,4 @@
-//! The groups of a node, once they differ from those that it was founded with.
+//! The groups of a node, once they differ from those that it was bootstrapped with.
 //!
 //! | invariant | reason |
 //! |---|---|
@@ -34,7 +34,7 @@ pub struct Home {
     pub core: u16,
     /// If not, it is being created or retired, and whatever the disk has of it is deleted.
     pub is_live: bool,
-    /// Its first voters, unless the cluster was founded with it.
+    /// Its first voters, unless the cluster was bootstrapped with it.
     #[serde(rename = "founding", default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Voters>,
 }

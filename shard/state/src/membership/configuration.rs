@@ -32,7 +32,7 @@ use crate::membership::placement::{Placement, Rule};
 /// The replicas of a group: which of them vote, and which members should have one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// Of its entry; 0 as the group was founded.
+    /// Of its entry; 0 as the group was bootstrapped.
     pub index: LogIndex,
     /// The nodes of the cluster. A data group of a large cluster leaves `replicas` empty.
     pub members: Members,
@@ -60,7 +60,7 @@ pub struct Preference {
 }
 
 impl Configuration {
-    /// The configuration that a group is founded with.
+    /// The configuration that a group is bootstrapped with.
     #[must_use]
     pub fn founded(voters: &[ReplicaId]) -> Self {
         let members = Members { replicas: voters.to_vec(), ..Members::default() };

@@ -3,7 +3,8 @@
 use crate::limits::MEMBERS_MAX;
 use crate::{NodeId, ReplicaId};
 
-/// What nodes can do beyond what all of them always could. Each level includes those below; a cluster is founded at 0.
+/// What nodes can do beyond what all of them always could. Each level includes those below; a
+/// cluster is bootstrapped at 0.
 ///
 /// What an older program cannot read or execute gets the next level, and is proposed only in a group whose
 /// [configuration](crate::Configuration) has it (M1).
@@ -43,7 +44,7 @@ impl Level {
 /// The nodes of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Rises by one with every change; 0: as the cluster was founded.
+    /// Rises by one with every change; 0: as the cluster was bootstrapped.
     pub version: u64,
     /// The replicas of the members that may vote, rising.
     pub replicas: Vec<ReplicaId>,
@@ -81,7 +82,8 @@ impl Members {
         self.replicas.len() > MEMBERS_MAX
     }
 
-    /// Whether the list has changed since the cluster was founded, and is not just this replica.
+    /// Whether the list has changed since the cluster was bootstrapped, and is not just this
+    /// replica.
     pub fn has_others_than(&self, replica: ReplicaId) -> bool {
         self.version > 0 && !self.all().eq([replica])
     }

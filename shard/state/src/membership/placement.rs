@@ -24,7 +24,8 @@ pub struct Placement {
 
 /// Some nodes of a rising list: a bit for each, the first in the lowest.
 ///
-/// A cluster may be founded with such sets of its founders. The data groups take them in turn, as if an operator had moved each there.
+/// A cluster may be bootstrapped with such sets of its founders. The data groups take them in turn,
+/// as if an operator had moved each there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterSet(pub u8);
 
@@ -52,7 +53,7 @@ impl VoterSet {
         self.0.count_ones() as usize >= VOTERS_MIN && (self.0.ilog2() as usize) < nodes
     }
 
-    /// The configuration that a group is founded with.
+    /// The configuration that a group is bootstrapped with.
     #[must_use]
     pub fn found(self, founders: &[ReplicaId]) -> Configuration {
         let voters = self.among(founders);
@@ -154,7 +155,7 @@ impl Rule {
         Some(Placement { voters, learners, is_pinned })
     }
 
-    /// The configuration that the group is founded with.
+    /// The configuration that the group is bootstrapped with.
     #[must_use]
     pub fn found(self, founders: &[ReplicaId]) -> Configuration {
         let mut founded = Configuration::founded(founders);

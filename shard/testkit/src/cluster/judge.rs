@@ -2,10 +2,10 @@
 //!
 //! | of | what holds |
 //! |---|---|
-//! | a term | one leads in it, who has everything that was committed in earlier ones |
+//! | a term | it has one leader, which has all entries committed in earlier terms |
 //! | a replica | its term and what it knows to be committed only rise |
-//! | a log | nobody says what contradicts it |
-//! | an index | all commit the same entry there, and have the same rows behind it |
+//! | a log | no message contradicts it |
+//! | an index | all commit the same entry there, and have the same rows after it |
 //! | a leader | it commits by count only entries of its own term, and changes the configuration only when the last change is committed |
 //! | a lease | it rests on what a quorum has promised (`rounds`), and ends before a later leader serves |
 //! | an oracle | it issues nothing below the ceiling of an earlier one |
@@ -81,7 +81,7 @@ struct Committed {
     /// The term of the replica that knew it first.
     known_in: Term,
     term: Option<Term>,
-    /// Of the rows behind it.
+    /// Of the rows after it.
     digest: Option<Digest>,
 }
 

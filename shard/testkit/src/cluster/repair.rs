@@ -221,7 +221,8 @@ fn damaged_rows_are_repaired_from_the_leader() {
     }
 }
 
-/// D3: a node that was founded alone, and has lost with its manifests that others have joined it, does not take itself for alone.
+/// D3: a node that was bootstrapped alone, and has lost with its manifests that others have joined
+/// it, does not take itself for alone.
 #[test]
 fn who_began_alone_is_repaired_by_those_who_came() {
     for (seed, group) in [(0, GROUP), (1, CATALOG_GROUP), (2, CLOCK_GROUP)] {

@@ -382,7 +382,7 @@ fn one_node_after_the_other_is_replaced() {
     }
 }
 
-/// A node that was founded alone, and two that join it while clients go on.
+/// A node that was bootstrapped alone, and two that join it while clients go on.
 fn grown(seed: u64) -> Result<(Cluster, History), String> {
     let mut cluster = Cluster::found(seed, Size { nodes: 1, ..SIZE })?;
     let mut history = History::new(seed, cluster.groups.clone());
@@ -409,7 +409,8 @@ fn follow(cluster: &mut Cluster, history: &mut History) -> Result<(), String> {
     Ok(())
 }
 
-/// M2, M3, T12: a node that was founded alone gets company while clients go on, and nothing is lost when its disk is in the end.
+/// M2, M3, T12: a node that was bootstrapped alone gets company while clients go on, and nothing is
+/// lost when its disk is in the end.
 #[test]
 fn one_node_becomes_three_and_its_disk_is_lost() {
     for seed in [2, 3, 6, 7] {

@@ -27,7 +27,7 @@ use pinion_wal::{GroupId, LogIndex};
 pub struct SimOptions {
     /// Who it is.
     pub node: NodeId,
-    /// Nodes with which the cluster is founded.
+    /// Nodes with which the cluster is bootstrapped.
     pub founders: Vec<NodeId>,
     /// Voters of each data group; `None`: one on every member.
     pub replication_factor: Option<u8>,

@@ -232,7 +232,7 @@ impl Footprint {
         self.keys.is_empty() && self.whole_groups.is_empty()
     }
 
-    /// An upper bound on the number of keys that it names.
+    /// An upper bound on the number of distinct named keys, in constant time.
     #[must_use]
     pub const fn named_keys_max(&self) -> usize {
         self.keys.len()
