@@ -2,7 +2,8 @@
 
 use pinion_state::limits::EXACT_COUNT_KEYS_MAX;
 
-/// In a large cluster, the interval of [`SEEK_TICKS`] doubles until it is this many times as long.
+/// In a large cluster, the interval of [`SEEK_TICKS`](pinion_state::limits::SEEK_TICKS) doubles
+/// until it is this many times as long.
 pub(crate) const SEEK_BACKOFF_MAX: usize = 8;
 /// One pass of the garbage collector examines at most this many collections.
 pub(crate) const COLLECT_GENERATIONS: usize = 128;

@@ -1,7 +1,8 @@
 //! The torture test: kills a real server under load with SIGKILL at random times, and restarts it,
 //! sometimes on other cores.
 //!
-//! After each start, every key is compared with what the clients know (see [`model`]):
+//! After each start, every key is compared with the [model](pinion_simulator::model) of what the
+//! clients know:
 //!
 //! - An acknowledged write must be present.
 //! - A write with an unknown outcome may be present or absent, but not partial.

@@ -72,7 +72,7 @@ pub enum BatchError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// [`Command`]s of clients.
+    /// [`Command`](crate::Command)s of clients.
     Commands = 1,
     /// [`Control`]s of the system.
     Control = 2,
