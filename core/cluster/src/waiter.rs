@@ -57,7 +57,7 @@ pub enum Waiter {
     },
     /// An attempt at a blocking request that a group of this core holds.
     Attempt {
-        /// The core or guest that sent the request.
+        /// The core or remote requester that sent the request.
         core: CoreId,
         /// Its flight there.
         flight: u32,

@@ -1,10 +1,11 @@
-//! What is carried out beside the cores, because it touches files or may take long.
+//! Jobs that run outside the cores, because they use files or may take long.
 //!
-//! A core asks with a ticket (`Outbox::blocking_job`) and goes on; the thread that started the cores carries
-//! it out, one after another, and the answer comes back as an event. The reply of the connection waits in its place meanwhile.
-//! At most [`WAITING_MAX`] wait on a node: more are refused at once.
+//! A core submits a job with a ticket (`Outbox::blocking_job`) and continues. The thread that
+//! started the cores runs the jobs one at a time, and each result returns as an event. Meanwhile
+//! the reply keeps its position in the connection's reply order. At most [`WAITING_MAX`] jobs wait
+//! on a node. Further ones are refused at once.
 
-/// Chores that wait, at most, on all cores of a node together.
+/// The maximum number of waiting jobs, over all cores of a node.
 pub const WAITING_MAX: usize = 64;
 
 /// The ticket of an answer that nobody asked for: the core is to look at what is published.

@@ -1,13 +1,18 @@
-//! How the cores of a node talk: one ring for every ordered pair of cores, and a flag per core that says whether it sleeps.
+//! Message passing between the cores of a node: one ring for each ordered pair of cores, and a flag
+//! per core that says whether it sleeps.
 //!
-//! A message is a buffer of bytes that changes hands; this module does not look into it. Messages of a turn become
-//! visible together, at the flush that ends the turn; a sleeping receiver is then woken, by the host, once. A buffer
-//! stays with its receiver and is used there for later messages: requests and replies balance.
+//! Start with [`Mesh`]. Each core owns one, and uses it only on its own thread.
 //!
-//! A full ring holds nobody up: what does not fit waits at the sender, in order, and is pushed at its next flush. Who
-//! has something waiting does not sleep. What may wait is bounded by the budgets of the requests behind it.
+//! A message is an opaque byte buffer whose ownership moves to the receiver. The messages of a turn
+//! become visible together, at the flush that ends the turn. The host then wakes a sleeping
+//! receiver once. The receiver reuses the buffer for its own messages, so requests and replies
+//! balance.
 //!
-//! Threads also communicate through [`publish`] (read-only snapshots) and [`blocking_job`] (blocking jobs).
+//! A full ring never blocks. Messages that do not fit wait at the sender, in order, until its next
+//! flush. A core with waiting messages does not sleep. The budgets of the requests bound what can
+//! wait.
+//!
+//! Threads also communicate through [`publish`] (read-only snapshots) and [`blocking_job`].
 
 pub mod blocking_job;
 mod parking;

@@ -1,5 +1,7 @@
-//! The ring and the parking handshake under a model checker: every interleaving, and every value that a weak memory
-//! order may show. The same source files are compiled against the checker's shared memory.
+//! Model checks of the ring and the parking handshake.
+//!
+//! They cover every interleaving, and every value that a weak memory order allows. The production
+//! source files are compiled against the checker's shared-memory types.
 #![expect(clippy::duplicate_mod, reason = "the second copy stands on the model checker's shared memory")]
 
 use loom::thread;

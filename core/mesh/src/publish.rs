@@ -1,15 +1,17 @@
-//! Read-only snapshots that the cores of a node share: users, settings that change at run time, certificates.
+//! Read-only snapshots that the cores of a node share: users, run-time settings and certificates.
 //!
-//! A value is replaced as a whole, seldom, by whichever thread has a reason to ([`Published::update`]); each core looks once
-//! in a turn whether there is a newer one ([`Seen::look`]) and holds it until then.
+//! Any thread may replace a value as a whole ([`Published::update`]), which is rare. Each core
+//! checks for a newer value once per turn ([`Seen::look`]), and keeps its snapshot until the next
+//! check.
 //!
 //! | invariant | why it holds |
 //! |---|---|
-//! | a request that was sent after the answer to an update is judged by the new value, on every core | the version is raised before the update returns, and a core looks after its inbox was closed |
-//! | what a core holds does not change within a turn | only `look` replaces it |
-//! | updates are serial: each sees the one before it | they run under a lock of their own |
+//! | a request sent after the reply to an update sees the new value, on every core | the version rises before the update returns, and a core checks after its inbox is closed |
+//! | a core's snapshot does not change within a turn | only `look` replaces it |
+//! | updates are serial: each sees the previous one | they run under a separate lock |
 //!
-//! The value's lock is held for a store or a clone only, by updates and by a look that found a newer version: a turn pays one load.
+//! Only an update, or a check that found a newer version, takes the value's lock, and only for a
+//! store or a clone. An ordinary turn costs one atomic load.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,8 @@
-//! A ring between two threads: one pushes, one pops, values keep their order, each arrives once.
+//! A single-producer, single-consumer ring. Values arrive in order, exactly once.
 //!
-//! `0 <= tail - head <= slots`, counted without end (wrapping); slots `head..tail` hold values that were flushed and
-//! not popped. The producer also fills slots beyond `tail`, up to its private `filled`; a flush moves `tail` there.
+//! The counters wrap, and `0 <= tail - head <= slots`. Slots `head..tail` hold the values that were
+//! flushed and not yet popped. The producer also fills slots beyond `tail`, up to its private
+//! `filled`. A flush advances `tail` to `filled`.
 #![expect(unsafe_code, reason = "a ring slot is written by one thread and read by another")]
 
 use std::sync::OnceLock;

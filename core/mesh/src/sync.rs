@@ -1,5 +1,6 @@
-//! What the ring and the parking flag use of shared memory: the standard library's here, the model checker's in its
-//! tests (which compile the same files against it).
+//! The shared-memory types that the ring and the parking flag use.
+//!
+//! These are the standard library's. The model tests compile the same files against the checker's.
 #![expect(unsafe_code, reason = "a ring slot is written by one thread and read by another")]
 
 pub use std::sync::Arc;

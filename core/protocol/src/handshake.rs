@@ -1,7 +1,8 @@
-//! Who a node says it is, when it connects to another or is connected to.
+//! The handshake message, by which both ends of a connection between nodes identify themselves.
 //!
-//! Cards are JSON, so that a later version can say more. A node that was not founded yet has no cluster: it asks the others who
-//! they are, and is answered by founded ones, too. So does one that wants to join them, until they call it a member.
+//! The message is JSON, so that a later version can add fields. A node that is not bootstrapped yet
+//! has no cluster. It asks the other nodes for their handshakes, and bootstrapped nodes answer too.
+//! A joining node does the same until the others list it as a member.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -31,7 +32,7 @@ pub const PROTOCOL_OF_PROGRESS: u32 = 8;
 /// The most endpoints of other members that a node passes on in one message.
 pub const KNOWN_MAX: usize = 32;
 
-/// See the module page.
+/// A node's description of itself: its identity, its cluster and its protocol versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handshake {
     /// The newest version of what nodes tell each other that it speaks.
@@ -47,21 +48,21 @@ pub struct Handshake {
     pub level_in_force: u16,
     /// The version of the program, for people.
     pub version: String,
-    /// The cluster, in hexadecimal; `None`: it is being founded.
+    /// The cluster, in hexadecimal. `None` during the bootstrap.
     pub cluster: Option<String>,
     /// What its configuration calls the cluster, if anything.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster_name: String,
     /// The node.
     pub node: u64,
-    /// The members of the cluster, as far as it knows; none while it is being founded.
+    /// The members of the cluster that the node knows. Empty during the bootstrap.
     pub members: Vec<u64>,
     /// Those of them that are read replicas.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub readers: Vec<u64>,
     /// Rises whenever the members change.
     pub members_version: u64,
-    /// The nodes that the cluster was founded with.
+    /// The nodes that the cluster was bootstrapped with.
     pub founders: Vec<u64>,
     /// Where other members are, as far as it knows. In a large cluster, only those whose ids follow its own.
     pub known: Vec<SocketAddr>,
@@ -224,7 +225,7 @@ impl Handshake {
         }
     }
 
-    /// Reads a card.
+    /// Decodes a handshake.
     ///
     /// # Errors
     /// What is wrong with it.
@@ -238,10 +239,10 @@ impl Handshake {
         fits.then_some(handshake).ok_or_else(|| "its handshake message has an invalid placement".to_owned())
     }
 
-    /// The bytes of this card. A list of nodes that is too long for a bootstrap is left out.
+    /// Encodes this handshake. It omits a node list that is too long for a bootstrap.
     ///
     /// # Panics
-    /// Never: a card can be written.
+    /// Never: every handshake can be serialized.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         if self.nodes.len() + self.named_nodes.len() > MEMBERS_MAX {
@@ -268,7 +269,7 @@ impl Handshake {
         ))
     }
 
-    /// Why this node has nothing to do with another, if so. M8: each looks at the other's card.
+    /// Why this node rejects another, if it does. M8: each checks the other's handshake.
     #[must_use]
     pub fn objection(&self, other: &Self) -> Option<String> {
         let Self { protocol, cluster, node, .. } = self;
@@ -335,7 +336,7 @@ impl Handshake {
         self.readers = nodes_of(&members.readers);
     }
 
-    /// Why this node cannot be founded together with another, if so. M3: both lists are shown.
+    /// Why this node cannot be bootstrapped together with another, if so. M3: both lists are shown.
     #[must_use]
     pub fn disagreement(&self, other: &Self) -> Option<String> {
         if self.protocol_with(other).is_none() {
@@ -504,7 +505,8 @@ mod tests {
         assert_eq!((knows.objection(&new), late.objection(&new)), (None, None));
     }
 
-    /// M3: nodes that were told different things are not founded together, and both lists are shown.
+    /// M3: nodes that were told different things are not bootstrapped together, and both lists are
+    /// shown.
     #[test]
     fn nodes_that_disagree_are_not_founded() {
         let own = handshake(1);

@@ -1,4 +1,7 @@
-//! Wire formats. This part converts between bytes and values, and opens no socket.
+//! Wire formats. This crate converts between bytes and values, and opens no socket.
+//!
+//! Start with [`resp::Parser`] and [`resp::Encoder`]. The crate starts no thread. A parser or a TLS
+//! session belongs to one connection, and runs on that connection's thread.
 //!
 //! | module | format |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The bytes on a connection between two nodes: packets, back to back.
+//! The framing of a connection between two nodes, which is a sequence of packets.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -9,10 +9,10 @@
 //!
 //! | kind | body |
 //! |---|---|
-//! | 1 hello | the [card](super::handshake) of who has connected, as JSON; the first packet |
-//! | 2 welcome | the card of who was connected to, as JSON; its first packet |
-//! | 3 refusal | why not, as text; the connection ends |
-//! | 4 frame | a [frame](pinion_shard::consensus::peer::Frame) |
+//! | 1 hello | the [handshake](super::handshake) of the dialing node, as JSON; its first packet |
+//! | 2 welcome | the handshake of the accepting node, as JSON; its first packet |
+//! | 3 refusal | the reason, as text; the connection ends |
+//! | 4 frame | a `pinion_shard::consensus::peer::Frame` |
 //! | 5 requests | how many groups they are for, u16; of each the group u32 and the term u64 in which it is led; items of `pinion_cluster::exchange::message` |
 //! | 6 replies | items of `pinion_cluster::exchange::message` |
 //! | 7 ping | none, or the ids of members whose endpoints are wanted, u64 each. The receiver answers |
@@ -33,10 +33,10 @@ const PART: u8 = 9;
 
 /// Bytes of the longest body: a batch of the longest, and all that may stand beside it.
 pub const BODY_BYTES_MAX: usize = BATCH_BYTES_MAX + (16 << 20);
-/// The same before the peer has identified itself. A card lists the ids of all members.
+/// The same limit before the peer has identified itself. A handshake lists the ids of all members.
 pub const GREETING_BYTES_MAX: usize = 48 << 10;
 
-/// What a packet is. See the module page.
+/// The kind of a packet, which determines the format of its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Hello = 1,

@@ -1,11 +1,12 @@
-//! The Redis protocol: bytes to requests, replies to bytes.
+//! The Redis protocol (RESP): parses requests and encodes replies.
 //!
 //! * [`Parser`] cuts a byte stream into requests. It copies nothing: a [`Request`] is a list of spans of the receive buffer.
 //! * [`Encoder`] writes replies in RESP2 or RESP3 ([`Protocol`]).
 //! * [`reply`] reads replies, for scripts, gateways, the console and the tools.
 //!
-//! The first two follow redis-server 7.0.15 to the letter, what it does not check included: the byte after a carriage return and the
-//! two bytes after a bulk are skipped unread. Differences, all of them bounds:
+//! The parser and the encoder match redis-server 7.0.15 exactly, including its missing checks: the
+//! byte after a carriage return and the 2 bytes after a bulk string are skipped unread. Only these
+//! limits differ:
 //!
 //! | what | redis-server | here |
 //! |---|---|---|

@@ -1,7 +1,8 @@
-//! TLS between a client and its core, and between nodes. A machine sees plain bytes and never knows.
+//! TLS for clients and between nodes. The event loop sees only plaintext.
 //!
-//! [`Identity`] is what the server shows and asks for, made from files when they change; [`NodeIdentity`] is the same among nodes.
-//! [`Session`] turns records into bytes and back, for one connection; it knows no socket and no clock.
+//! [`Identity`] is the server's certificate and its requirements for clients. It is rebuilt when
+//! its files change. [`NodeIdentity`] is the same between nodes. [`Session`] converts between
+//! records and plaintext for one connection, and uses no socket and no clock.
 
 mod advice;
 mod identity;

@@ -357,7 +357,7 @@ impl<C: Collector> Context<'_, C> {
         Ok(())
     }
 
-    /// Passes the requests of a guest to a core of this node.
+    /// Passes the requests of a remote requester to a core of this node.
     pub(super) fn pass_requests(
         &mut self,
         core: CoreId,
@@ -435,7 +435,7 @@ impl<C: Collector> Context<'_, C> {
         }
     }
 
-    /// Sends replies to a guest of this core.
+    /// Sends replies to a remote requester of this core.
     pub fn reply_to_remote(&mut self, remote_requester: CoreId, items: &[u8]) {
         self.announce_level();
         if let Some(peering) = &mut self.cluster.peering {
@@ -444,7 +444,7 @@ impl<C: Collector> Context<'_, C> {
     }
 }
 
-/// Sends replies to a guest. If its link is full, errors take the place of their values.
+/// Sends replies to a remote requester. If its link is full, errors replace their values.
 fn send_replies(links: &mut Links, remote_requester: CoreId, items: &[u8]) {
     /// Replies up to this length are kept. They include the outcome of most writes.
     const SHORT_BYTES: usize = 256;

@@ -10,15 +10,15 @@
 //! | | 7 read on a replica | the `Freshness` as two u64, then item 1 or 6. It never leaves its node |
 //! | | 2 batch | group u32, length u32, the batch as it will stand in the log |
 //! | | 5 parking | group u32, flight u32, then 0 recall, 1 leave, or 2 park: database u8, supply u8, ticket u64, keys u32, consumer group and operation, each with its length; then 0, or 1 and an identity: session u128, role u8, number u64, distance u32, deadline u64 |
-//! | 2 replies | 3 trail | flight u32, eight marks u64; between nodes their ages in nanoseconds |
+//! | 2 replies | 3 stage timing | flight u32, eight marks u64; between nodes their ages in nanoseconds |
 //! | | 4 reply | flight u32, number u32, tag u8, then by tag: number u64, length u32 and bytes, or nothing |
 //! | 3 question | | gathering u32, part u32, subject u8, bytes to the end: what else is asked |
 //! | 4 answer | | gathering u32, part u32, bytes to the end |
 //! | 5 quiet | | none: the sender was stopped and asks nothing any more |
 //! | 6 shown | | bytes to the end: lines for monitors; none: some were lost |
 //! | 7 frame | | bytes to the end: what another node said to groups of the receiver |
-//! | 8 requests of | as 1 | guest u16, then the items |
-//! | 9 replies to | as 2 | guest u16, then the items |
+//! | 8 requests of | as 1 | remote requester u16, then the items |
+//! | 9 replies to | as 2 | remote requester u16, then the items |
 //! | 10 nudge | | bytes to the end: requests to the coordinator of the receiver, which takes a turn |
 //! | 20 bus | | bytes to the end: a packet of the pub/sub bus |
 //!
@@ -105,7 +105,7 @@ pub enum Message<'a> {
     },
     /// The sender was stopped and asks nothing any more.
     Quiet,
-    /// The engine of the receiver has news of its crew, which any turn takes.
+    /// The receiver's engine has results from its compaction pool. Any turn collects them.
     Nudge,
     /// What clients of the sender have sent, for monitors; nothing: some of it was lost.
     Shown(&'a [u8]),
@@ -113,9 +113,9 @@ pub enum Message<'a> {
     Bus(&'a [u8]),
     /// A frame of another node for groups of the receiver.
     Frame(&'a [u8]),
-    /// Requests of a guest of the sender for groups of the receiver.
+    /// Requests of a remote requester of the sender for groups of the receiver.
     RequestsOf(CoreId, Items<'a>),
-    /// Replies to a guest of the receiver, as items.
+    /// Replies to a remote requester of the receiver, as items.
     RepliesTo(CoreId, &'a [u8]),
 }
 
@@ -476,7 +476,7 @@ pub fn put_parking(out: &mut Vec<u8>, group: GroupId, flight: u32, parking: &Par
     }
 }
 
-/// Appends the trail of a flight.
+/// Appends the stage timing of a flight.
 pub fn put_timing(out: &mut Vec<u8>, flight: u32, timing: &StageTiming) {
     out.push(TIMING);
     put(out, flight);
@@ -556,12 +556,12 @@ pub fn put_frame(out: &mut Vec<u8>, frame: &[u8]) {
     out.extend_from_slice(frame);
 }
 
-/// Writes requests of a guest into an empty buffer.
+/// Writes requests of a remote requester into an empty buffer.
 pub fn put_requests_of(out: &mut Vec<u8>, remote_requester: CoreId, items: &[u8]) {
     put_for_remote_requester(out, REQUESTS_OF, remote_requester, items);
 }
 
-/// Writes replies to a guest into an empty buffer.
+/// Writes replies to a remote requester into an empty buffer.
 pub fn put_replies_to(out: &mut Vec<u8>, remote_requester: CoreId, items: &[u8]) {
     put_for_remote_requester(out, REPLIES_TO, remote_requester, items);
 }

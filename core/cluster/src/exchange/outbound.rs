@@ -1,7 +1,7 @@
 //! Collects the requests that one turn sends to one core or node.
 //!
-//! A departure holds independent reads first, then the write batches. A read that must observe a
-//! write of the same turn is stored after the batch of that write.
+//! An outbound buffer holds independent reads first, then the write batches. A read that must
+//! observe a write of the same turn is stored after the batch of that write.
 
 use pinion_state::operation::Operation;
 use pinion_state::{BatchBuf, BatchBuilder, Command, CoreId, Keyspace, NodeId, Origin, Read};
@@ -16,7 +16,7 @@ pub const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
 
 /// The initial capacity of a batch: its header and about 2 short writes.
 const BATCH_BYTES_FIRST: usize = 512;
-/// The first batches of a departure are searched one by one.
+/// The first batches of an outbound buffer are searched linearly.
 const SEARCHED_BATCHES: usize = 8;
 /// Positions of earlier turns are dropped above this number. Groups come and go.
 const POSITIONS_MAX: usize = 1 << 15;
@@ -74,7 +74,7 @@ impl OpenBatch {
 pub struct OutboundBuffer {
     /// Reads that wait for no batch of this turn, as items of a message.
     pub reads: Vec<u8>,
-    /// The flight of all reads of this departure.
+    /// The flight of all reads in this buffer.
     pub read_flight: Option<u32>,
     /// Batches in the order in which they were begun.
     pub batches: Vec<OpenBatch>,
@@ -269,7 +269,7 @@ impl OutboundBuffer {
         (flight, index)
     }
 
-    /// The flights of this departure.
+    /// The flights in this buffer.
     pub fn flights(&self) -> impl Iterator<Item = u32> + '_ {
         let batches = self.batches.iter().map(|batch| batch.flight);
         self.read_flight.into_iter().chain(batches).chain(self.parked_flights.iter().copied())

@@ -90,7 +90,7 @@ pub enum Parking<'a> {
     Park(Park<'a>),
     /// Send the request back as soon as no attempt is pending.
     Recall,
-    /// The guest has disconnected: drop all its requests.
+    /// The remote requester has disconnected: drop all its requests.
     Leave,
 }
 
@@ -424,7 +424,7 @@ impl<C: Collector> Context<'_, C> {
         self.execute_attempts();
     }
 
-    /// Drops the requests of a guest that has disconnected, on every core.
+    /// Drops the requests of a remote requester that has disconnected, on every core.
     pub(super) fn forget_remote_requester(
         &mut self,
         remote_requester: CoreId,

@@ -26,7 +26,7 @@ const MESSAGE_BYTES_FIRST: usize = 512;
 #[derive(Default)]
 struct Outgoing {
     message: Vec<u8>,
-    /// The trails of its flights that passed here, by flight.
+    /// The stage timings of its flights that passed through this core, by flight.
     timings: Vec<StageTiming>,
     /// Flights that were answered in this turn.
     answered: Vec<u32>,

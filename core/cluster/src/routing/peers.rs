@@ -1,17 +1,19 @@
-//! What the nodes of a cluster tell each other, and over which connections.
+//! The connections between the nodes of a cluster, and what they carry.
 //!
-//! Every core connects to each other node, to the core there that has the same groups: on that connection it sends [frames] of
-//! its groups, and requests of clients whose group is led there; replies come back on it. What the other core has to say by
-//! itself it says on the connection that it made. Connections are bytes for this module, as those of clients are for the core: it
-//! runs in the simulator like everything else.
+//! Each core connects to every other node, to the core there that hosts the same groups. On that
+//! connection it sends the [frames] of its groups, and the client requests for groups that the
+//! other node leads. The replies return on the same connection. The other core sends its own frames
+//! and requests on the connection that it opened. This module sees connections only as bytes, so it
+//! also runs in the simulator.
 //!
-//! | file | what |
+//! | module | job |
 //! |---|---|
-//! | `packet` | the bytes on a connection |
-//! | `handshake` | who a node says it is, and whether it belongs here |
-//! | `links` | connections: made, greeted, watched, made again |
-//! | `breaker` | when nothing is forwarded to a leader whose connections keep ending |
-//! | `leaders` | which node leads which group, as the cores of this one tell one another |
+//! | `links` | opens, greets, monitors and reopens connections |
+//! | `breaker` | stops forwarding to a leader whose connections keep failing |
+//! | `leaders` | shares the leader of each group among the cores of this node |
+//!
+//! [`pinion_protocol::packet`] defines the framing, and [`pinion_protocol::handshake`] the message
+//! by which a node identifies itself.
 //!
 //! [frames]: pinion_shard::consensus::peer::Frame
 
@@ -36,7 +38,7 @@ pub struct Neighbours {
     /// Where others are: their cores listen at this port and those behind it. Those that join later say so themselves.
     /// Those with a host name are in [`Handshake::named_nodes`].
     pub addresses: Vec<SocketAddr>,
-    /// The port on which this node accepts TLS clients. The card may announce another.
+    /// The port on which this node accepts TLS clients. The handshake may announce another.
     pub tls_port: Option<u16>,
     /// Who leads which group; the same on all cores of a node.
     pub leaders: Arc<Leaders>,
@@ -95,7 +97,8 @@ const CORE_BITS: u32 = 8;
 
 const _: () = assert!(CORES_MAX as u32 == 1 << CORE_BITS);
 
-/// The names of a node's guests. A guest is a core of another node that is connected to one of this node.
+/// The names of a node's remote requesters. A remote requester is a core of another node that has
+/// connected to a core of this node.
 ///
 /// It is named like a core, and replies find it by that name. The ids above those of the cores are dealt to the
 /// cores in turn, so a node has 65,280 names however many cores it has.
@@ -114,31 +117,32 @@ impl RemoteRequesterNames {
         (u16::MAX - CORES_MAX + 1) / self.cores
     }
 
-    /// The name of a guest of `core`. `number` is below [`RemoteRequesterNames::per_core`].
+    /// The name of a remote requester of `core`. `number` is below
+    /// [`RemoteRequesterNames::per_core`].
     pub(crate) const fn name(self, core: CoreId, number: u16) -> CoreId {
         CoreId(CORES_MAX + number * self.cores + core.0)
     }
 
-    /// The core that a guest is connected to.
+    /// The core that a remote requester is connected to.
     pub(crate) const fn host_of(self, remote_requester: CoreId) -> CoreId {
         CoreId((remote_requester.0 - CORES_MAX) % self.cores)
     }
 }
 
-/// The name of a guest on a node with [`CORES_MAX`] cores: the low bits are the core that it is connected to, the others
-/// its number there, from 1 on.
+/// The name of a remote requester on a node with [`CORES_MAX`] cores. The low bits are the core
+/// that it is connected to. The other bits are its number there, starting at 1.
 #[must_use]
 pub const fn remote_requester(core: CoreId, number: u8) -> CoreId {
     CoreId(core.0 | (number as u16) << CORE_BITS)
 }
 
-/// Whether this is a guest, and no core of this node.
+/// Whether this is a remote requester rather than a core of this node.
 #[must_use]
 pub const fn is_remote_requester(core: CoreId) -> bool {
     core.0 >> CORE_BITS > 0
 }
 
-/// The core that a guest is connected to, on a node with [`CORES_MAX`] cores.
+/// The core that a remote requester is connected to, on a node with [`CORES_MAX`] cores.
 #[must_use]
 pub const fn host_of(remote_requester: CoreId) -> CoreId {
     CoreId(remote_requester.0 & (CORES_MAX - 1))

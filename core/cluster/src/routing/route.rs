@@ -1,4 +1,4 @@
-//! From a key to the group that owns it and the core that group lives on.
+//! Maps a key to the group that owns it, and to the core that hosts the group.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// The routes that a layout was founded with.
+    /// The routes that a layout was bootstrapped with.
     #[must_use]
     pub fn of(layout: &Layout) -> Self {
         Self::new(&Catalog::founded(layout), layout)

@@ -1,14 +1,16 @@
-//! What cluster clients are told: which nodes there are, and which slots each of them serves.
+//! The slot map that cluster clients receive: the nodes, and the slots that each serves.
 //!
-//! Redis clients call a node what has an address and serves slots. Without ports of its cores, this whole server is one such
-//! node; with them, each core is one, so that a client that knows the slots sends a command to the core that owns its key.
-//! Whatever core a command arrives at, it is carried out: there is no MOVED between them. Between the nodes of a cluster there is: each
-//! serves the slots of the groups that it leads, and has copies of others.
+//! To a Redis client, a node is an address that serves slots. Without per-core ports, the whole
+//! server is one such node. With them, each core is one, so a client can send a command straight to
+//! the core that owns its key. Any core executes any command, so there is no MOVED between cores.
+//! There is MOVED between the nodes of a cluster: each serves the slots of the groups that it
+//! leads, and holds copies of others.
 //!
-//! Clients keep one role for each address, but a node leads some groups and follows others. So every node that
-//! votes is a primary, and `replicas` decides where it is listed as a replica too.
+//! Clients keep one role for each address, but a node leads some groups and follows others. So
+//! every node that votes is a primary, and `replicas` decides where it is listed as a replica too.
 //!
-//! The answers are made once for each address and protocol, not for each request; when leaders change there is a new [`Topology`].
+//! The replies are encoded once per address and protocol, not per request. A change of leaders
+//! creates a new [`Topology`].
 
 mod replicas;
 

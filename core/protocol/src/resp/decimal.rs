@@ -1,4 +1,4 @@
-//! Numbers as the protocol writes them.
+//! Decimal numbers in the format of the protocol.
 
 /// A decimal number in its only canonical form: no plus sign, no leading zeros, no `-0`, no blanks.
 pub fn parse_i64(digits: &[u8]) -> Option<i64> {

@@ -1,4 +1,4 @@
-//! Replies to bytes, in RESP2 and RESP3.
+//! Encodes replies in RESP2 and RESP3.
 
 use super::error::ProtocolError;
 

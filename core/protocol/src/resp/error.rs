@@ -1,4 +1,4 @@
-//! What a client can do wrong below the level of commands.
+//! Protocol errors: client input that is not a well-formed request.
 
 use thiserror::Error;
 

@@ -1,8 +1,8 @@
-//! The incremental parser.
+//! The incremental request parser.
 //!
-//! The caller hands in everything it holds, starting at the first byte that was not consumed yet. Of a request that is not
-//! whole the parser remembers how far it came, so that no byte is looked at twice however the stream is cut; the caller must
-//! then come back with the same bytes and more behind them.
+//! The caller passes all its buffered input, from the first unconsumed byte. The parser remembers
+//! its position in an incomplete request, so it examines no byte twice, however the stream is
+//! split. The caller must then call again with the same bytes, followed by more.
 //!
 //! Invariants: `0 <= at <= bytes held`; `missing == 0` exactly when no request is in progress; every span lies below `at`.
 

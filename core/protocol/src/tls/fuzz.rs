@@ -1,4 +1,5 @@
-//! A session under mutated bytes: no panic, no memory beyond its bound, and no byte that the client did not send.
+//! Fuzzes a session with mutated input. It must not panic, exceed its memory limit, or deliver a
+//! byte that the client did not send.
 
 use std::io::{Read as _, Write as _};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What the server shows to TLS clients, and what it asks of them.
+//! The certificate that the server presents to TLS clients, and what it requires of theirs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -86,7 +86,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// See the module page. Clones are the same identity.
+/// The server's TLS configuration for clients. Clones compare equal.
 #[derive(Clone)]
 pub struct Identity(pub(super) Arc<ServerConfig>, pub(super) Option<u64>);
 

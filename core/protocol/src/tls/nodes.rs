@@ -1,7 +1,9 @@
-//! What nodes show each other, and whom they trust: both ends have a certificate of an authority that signs for no client.
+//! Mutual TLS between nodes. Both ends present a certificate from an authority that signs no client
+//! certificates.
 //!
-//! Who is connected to must have the dialed host name or address in its certificate; who connects may come from anywhere, as tools do. No session is
-//! resumed: every connection is judged by the roots and the date of its own time.
+//! The certificate of the accepting node must contain the dialed host name or address. The dialing
+//! side may connect from any address, as tools do. Sessions are never resumed, so each connection
+//! is verified against the current roots and date.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -63,7 +65,7 @@ impl NodeFiles {
     }
 }
 
-/// See the module page. Clones are the same identity.
+/// A node's TLS configurations for accepting and dialing other nodes. Clones compare equal.
 #[derive(Clone)]
 pub struct NodeIdentity {
     accepting: Identity,

@@ -1,4 +1,4 @@
-//! TLS of one connection: records in, plain bytes out, and back.
+//! The TLS session of one connection. It decrypts records and encrypts plaintext.
 
 use std::net::IpAddr;
 
@@ -70,7 +70,7 @@ impl End {
     }
 }
 
-/// See the module page.
+/// The TLS state of one connection, with its buffered input and output.
 pub struct Session {
     tls: End,
     /// Received and not opened: what came since the last [`Session::open`], behind a part of a record.

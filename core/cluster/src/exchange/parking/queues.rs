@@ -16,7 +16,7 @@ use pinion_state::{Command, CoreId, Identity, Key};
 
 use super::{Park, Supply};
 
-/// Identifies a request: the core or guest that sent it, and its flight there.
+/// Identifies a request: the core or remote requester that sent it, and its flight there.
 pub(super) type Requester = (CoreId, u32);
 
 /// Names a queue: the length of the key, the key, the database, the supply and the consumer group.

@@ -12,20 +12,20 @@ use crate::exchange::parking::Returned;
 /// The next reply starts a new packet after this many bytes, so that the largest reply fits its packet.
 const PACKET_BYTES_SOFT_MAX: usize = 1 << 20;
 
-/// What guests are answered in a turn.
+/// One turn's replies to remote requesters.
 #[derive(Default)]
 pub struct RemoteRequesters {
-    /// The items of each packet, with its guest.
+    /// The items of each packet, with its remote requester.
     outgoing: Vec<(CoreId, Vec<u8>)>,
     /// The recipient of the last item. The elements of an array share it, and stay in one packet.
     last: Option<ReplyTo>,
     /// Bytes of values that may still be answered.
     room: usize,
-    /// Of their flights that have no answer yet, by guest and flight.
+    /// Of their flights that have no answer yet, by remote requester and flight.
     pub timings: BTreeMap<(CoreId, u32), StageTiming>,
     /// Flights that were answered and not marked yet.
     pub answered: Vec<(CoreId, u32)>,
-    /// Trails that leave with the replies of this turn.
+    /// The stage timings that are sent with this turn's replies.
     pub ended: Vec<((CoreId, u32), StageTiming)>,
 }
 

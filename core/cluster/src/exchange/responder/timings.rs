@@ -38,7 +38,8 @@ impl Responder {
         }
     }
 
-    /// Begins the trail of a flight of another core: how far an earlier one in this slot came is forgotten.
+    /// Starts the stage timing of another core's flight, and discards that of the slot's previous
+    /// flight.
     pub fn begin_foreign(&mut self, core: CoreId, flight: u32) {
         if is_remote_requester(core) {
             self.remote_requesters.timings.insert((core, flight), StageTiming::default());

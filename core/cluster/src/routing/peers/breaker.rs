@@ -1,8 +1,9 @@
 //! A circuit breaker for requests that are forwarded to one node (Nygard: "Release It!", 2007).
 //!
-//! A leader that accepts connections and loses them again leaves every write in doubt. When that has happened several times in a row, nothing
-//! is forwarded for a while, and clients get an error after which they may try again. It holds for the leaderships that failed: who
-//! has won an election since has shown that it works.
+//! A leader that accepts connections and then drops them leaves every write in doubt. After several
+//! such failures in a row, the core forwards nothing for a while, and clients get a retryable
+//! error. The breaker applies only to the leaderships that failed: a node that has won an election
+//! since then has shown that it works.
 
 use pinion_io::Mono;
 use pinion_wal::{GroupId, Term};
@@ -12,7 +13,7 @@ const FAILURES: u32 = 3;
 /// … for so many milliseconds.
 const OPEN_MILLIS: u64 = 1_000;
 
-/// See the module page.
+/// The circuit breaker for the requests that are forwarded to one node.
 #[derive(Clone, Debug, Default)]
 pub struct Breaker {
     failures: u32,

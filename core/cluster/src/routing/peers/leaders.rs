@@ -1,6 +1,8 @@
-//! Which node leads which group, and where nodes are that joined later, as the cores of this node tell one another.
+//! Shares among the cores of this node which node leads each group, and the endpoints of nodes that
+//! joined later.
 //!
-//! The core that has a group writes what has changed; every core looks once in a turn, and routes by what it saw until the next one.
+//! The core that hosts a group publishes its changes. Each core reads them once per turn, and
+//! routes by that view until its next turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -94,7 +96,7 @@ pub struct Leaders {
     pub(in crate::routing) client_hosts: Arc<Hosts>,
 }
 
-/// The position of a data group among those that the cluster was founded with.
+/// The position of a data group among those that the cluster was bootstrapped with.
 #[must_use]
 pub fn place_of(group: GroupId) -> Option<usize> {
     group.0.checked_sub(FIRST_DATA_GROUP.0).map(|place| place as usize)

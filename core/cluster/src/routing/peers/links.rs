@@ -1,17 +1,17 @@
-//! The connections of a core to the other nodes: made, greeted, watched, and made again when they end.
+//! Opens, greets, monitors and reopens the connections of one core to the other nodes.
 //!
-//! To each other node there is one connection that this core makes, its *link*; what it says by itself leaves there. From each
-//! there comes one that the other core made, of a *guest*; on that only requests are answered. Whoever has said nothing for a
-//! while is taken for dead: the connection is cut, and all that was owed on it with it.
+//! The core opens one *link* to each node, and sends its own messages there. On the connection from
+//! a *remote requester*, another node's core, it only answers. A peer that stays silent is presumed
+//! dead: the core closes the connection and drops the replies owed on it.
 //!
 //! | invariant | why |
 //! |---|---|
-//! | nothing of a node is handed on before it has shown a card that fits | M8 |
+//! | nothing from a node is passed on before its handshake is accepted | M8 |
 //! | a node accepts links only at its own endpoint | a stale DNS record or a second address must not replace a good link |
-//! | no frame names another sender than the node of its connection | else one broken node could vote and acknowledge for all |
-//! | a reply leaves on the connection of its request, or not at all | who asked learns with the end of the connection that no reply comes |
-//! | what a slow node has not taken is bounded, and delays nobody else | each connection has its own queue and limit |
-//! | no heartbeat waits for a snapshot or a long entry | these leave in pieces (`stream`) |
+//! | a frame's sender is the node of its connection | otherwise one broken node could vote and acknowledge for all |
+//! | a reply is sent on the connection of its request, or not at all | the end of the connection tells the requester that no reply will come |
+//! | output to a slow node is bounded, and delays no other node | each connection has its own queue and limit |
+//! | no heartbeat waits for a snapshot or a long entry | these are sent in pieces (`stream`) |
 
 mod bus;
 mod claims;
@@ -61,7 +61,7 @@ const AGAIN_MS: u64 = 200;
 const STRANGE_MS_MAX: u64 = 60_000;
 /// Connections from other nodes, at most, for every [`MEMBERS_MAX`] nodes that this core knows.
 const REMOTE_REQUESTERS_MAX: usize = 250;
-/// So many names of guests stay free, so that none is used again at once.
+/// This many requester names stay free, so that none is reused at once.
 const SPARE_NAMES: usize = 5;
 
 /// What came from other nodes, or of them.
@@ -78,7 +78,7 @@ pub enum News {
     Up,
     /// The connection to a node has ended: what it owes does not come any more.
     Lost(usize),
-    /// A guest that could send requests has disconnected.
+    /// A remote requester that could send requests has disconnected.
     Left(CoreId),
     /// Members are at these addresses.
     Met(Vec<SocketAddr>),
@@ -195,13 +195,13 @@ enum Whose {
     RemoteRequester(usize),
 }
 
-/// See the module page.
+/// The connections between one core and the other nodes.
 #[derive(Debug)]
 pub struct Links {
     own: Handshake,
     /// The replication factor in force, if it is no longer that of the first start.
     pub(crate) changed_factor: Option<u8>,
-    /// The level in force that the guests were told of.
+    /// The level in force that was announced to the remote requesters.
     announced: Level,
     peers: Vec<Peer>,
     remote_requesters: Vec<RemoteRequester>,
@@ -220,7 +220,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// Connections to the nodes at `addresses` and to the named nodes in `own`, which is this core's card.
+    /// Connections to the nodes at `addresses` and to those named in `own`, this core's handshake.
     #[must_use]
     pub fn new(own: Handshake, addresses: &[SocketAddr], unsent_bytes_max: usize) -> Self {
         let others =
@@ -249,12 +249,12 @@ impl Links {
         Self { ahead_bytes_max, ..self }
     }
 
-    /// The other members' cards, as far as they are known, by their places.
+    /// The known handshakes of the other members, by member index.
     pub fn handshakes(&self) -> impl Iterator<Item = Option<&Handshake>> {
         (0..self.peers.len()).map(|place| self.handshake_at(place))
     }
 
-    /// The card of the member in a place.
+    /// The handshake of the member at an index.
     pub(crate) fn handshake_at(&self, place: usize) -> Option<&Handshake> {
         self.peers.get(place).filter(|peer| self.is_member(peer))?.handshake.as_ref()
     }
@@ -264,7 +264,7 @@ impl Links {
         self.peers.len()
     }
 
-    /// How this node names its guests.
+    /// How this node names its remote requesters.
     pub(crate) fn remote_requester_names(&self) -> RemoteRequesterNames {
         RemoteRequesterNames::new(self.own.cores)
     }
@@ -504,7 +504,7 @@ impl Links {
         }
     }
 
-    /// Ends the connection of a guest that said what makes no sense.
+    /// Closes the connection of a remote requester that sent an invalid message.
     pub fn turn_out(&mut self, name: CoreId) {
         self.remote_requesters
             .iter_mut()
@@ -512,7 +512,7 @@ impl Links {
             .for_each(|remote_requester| remote_requester.stream.is_over = true);
     }
 
-    /// Whether replies to a guest may carry values. One guest at a time may overdraw its share.
+    /// Whether replies to a requester may carry values. One at a time may overdraw its share.
     pub(crate) fn has_room_for_values(&self, to: CoreId) -> bool {
         let most = self.unsent_by_one();
         let mut full =
@@ -524,9 +524,9 @@ impl Links {
             && full.all(|remote_requester| remote_requester.name == to)
     }
 
-    /// Sends replies to a guest. If it has left it needs none.
+    /// Sends replies to a remote requester, unless it has disconnected.
     pub fn replies(&mut self, to: CoreId, items: &[u8]) {
-        // Values stop at the overdraft, so only a guest that does not read reaches this limit.
+        // Values stop at the overdraft, so only a requester that does not read reaches this limit.
         let most = self.unsent_by_one() + OVERDRAFT_BYTES_MAX + BODY_BYTES_MAX;
         let Some(remote_requester) = self
             .remote_requesters

@@ -1,4 +1,4 @@
-//! The parser against a model that is as plain as possible, whole and cut anywhere.
+//! Tests the parser against a simple model, on whole input and on input that is split anywhere.
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! Carries the packets of the pub/sub bus.
 //!
 //! They wait in the same queue as log entries, so heartbeats overtake them. They may fill only a
-//! part of that queue, so log entries still find room. A node receives them only if its card has
-//! [`PROTOCOL_OF_BUS`], or on a connection on which it has sent one itself.
+//! part of that queue, so log entries still find room. A node receives them only if its handshake
+//! has [`PROTOCOL_OF_BUS`], or on a connection on which it has sent one itself.
 
 use pinion_protocol::handshake::PROTOCOL_OF_BUS;
 use pinion_protocol::packet::Kind;
@@ -21,7 +21,7 @@ pub enum BusPeer {
     RemoteRequester(CoreId),
 }
 
-/// What a guest uses of the bus.
+/// What a remote requester uses of the bus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum BusUse {
     None,
@@ -63,7 +63,8 @@ impl Links {
         has_room
     }
 
-    /// Sends a packet to a guest. A guest that does not read is disconnected, so it notices the loss.
+    /// Sends a packet to a remote requester. One that does not read is disconnected, so it notices
+    /// the loss.
     pub fn reply_bus(&mut self, to: CoreId, packet: &[u8]) {
         let bytes_max = self.unsent_by_one() + OVERDRAFT_BYTES_MAX;
         let remote_requester = self
@@ -79,7 +80,7 @@ impl Links {
         }
     }
 
-    /// Sets whether a guest receives the changed keys of this node.
+    /// Sets whether a remote requester receives the changed keys of this node.
     pub fn set_tracking(&mut self, name: CoreId, is_on: bool) {
         if let Some(remote_requester) =
             self.remote_requesters.iter_mut().find(|remote_requester| remote_requester.name == name)
@@ -88,7 +89,7 @@ impl Links {
         }
     }
 
-    /// The guests that receive the changed keys of this node.
+    /// The remote requesters that receive the changed keys of this node.
     pub fn tracking_remote_requesters(&self) -> impl Iterator<Item = CoreId> {
         self.remote_requesters
             .iter()

@@ -1,7 +1,7 @@
 //! How a node learns the endpoints of all members from any one of them.
 //!
-//! A card names the members whose ids follow its node's, up to [`KNOWN_MAX`]. So a card stays small, and a
-//! node that dials all whom it is told of goes once around the ring of ids.
+//! A handshake names the members whose ids follow its sender's, up to [`KNOWN_MAX`]. So a handshake
+//! stays small, and a node that dials every member it learns of goes once around the ring of ids.
 //!
 //! That can miss a member, for example if two nodes join at the same moment. So a core that has never reached
 //! some members puts their ids in a ping, and the answer names their endpoints. An older program sends a plain pong.
@@ -25,7 +25,7 @@ pub(super) struct Lookup {
     due: Mono,
     /// Counts the lookups. It selects the link to ask, and the ids to ask for.
     round: usize,
-    /// The longest member list in any card. A node that joins learns its own list only later.
+    /// The longest member list in any handshake. A node that joins learns its own list only later.
     members_told: usize,
 }
 
@@ -58,7 +58,7 @@ impl Links {
         }
     }
 
-    /// The endpoints for this node's card.
+    /// The endpoints for this node's handshake.
     pub(super) fn successors(&self) -> Vec<Endpoint> {
         let mut handshakes: Vec<&Handshake> = self.handshakes().flatten().collect();
         tiny_sort::stable::sort_by_key(&mut handshakes, |handshake| {
@@ -96,7 +96,7 @@ impl Links {
         packet::put(&mut stream.out, Kind::Ping, |out| out.extend(asked.flat_map(|id| id.to_le_bytes())));
     }
 
-    /// Tells a guest where the members are whose ids it has sent.
+    /// Sends a remote requester the endpoints of the members whose ids it has sent.
     pub(super) fn answer_lookup(&mut self, remote_requester: usize, ids: &[u8]) {
         let ids: Vec<u64> =
             ids.as_chunks().0.iter().take(KNOWN_MAX).copied().map(u64::from_le_bytes).collect();
@@ -120,7 +120,8 @@ pub(super) fn read_answer(body: &[u8]) -> Result<Vec<Endpoint>, String> {
     found.ok_or_else(|| "its list of endpoints is malformed".to_owned())
 }
 
-/// What a core keeps of a peer's card. With their lists, all cards would grow with the square of the nodes.
+/// The part of a peer's handshake that a core keeps. With their lists, the handshakes would take
+/// memory quadratic in the number of nodes.
 pub(super) fn without_long_lists(handshake: Handshake) -> Handshake {
     let handshake =
         Handshake { founders: Vec::new(), nodes: Vec::new(), named_nodes: Vec::new(), ..handshake };

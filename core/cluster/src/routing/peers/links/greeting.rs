@@ -1,4 +1,4 @@
-//! The hello that opens a link, and the answer to the hello of a guest.
+//! Builds the hello that opens a link, and answers the hello of a remote requester.
 
 use pinion_protocol::handshake::{Change, Handshake};
 use pinion_runtime::Outbox;
@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::starts::Start;
 use super::{Kind, Links, News, answers_there, met, packet};
 
-/// The JSON fields of a hello or a welcome beside those of the card. Older releases ignore the ones they lack.
+/// The JSON fields of a hello or a welcome beside those of the handshake. Older releases ignore the
+/// ones they lack.
 #[derive(Debug, Default)]
 pub(super) struct Extras {
     /// In a hello: the sender's start. In a welcome: the last start that the sender has seen of the receiver.
@@ -30,7 +31,7 @@ impl Extras {
         }
     }
 
-    /// Adds these fields to an encoded card.
+    /// Adds these fields to an encoded handshake.
     fn add_to(self, mut handshake: Vec<u8>) -> Vec<u8> {
         let progress = Some(self.progress).filter(|logs| !logs.is_empty());
         let fields =
@@ -50,7 +51,7 @@ impl Links {
             .add_to(self.handshake(Some(self.peers[place].address.clone())))
     }
 
-    /// Answers the hello of the guest in a place. An error ends its connection.
+    /// Answers the hello of the remote requester at an index. An error closes its connection.
     pub(super) fn greet(
         &mut self,
         place: usize,

@@ -1,4 +1,7 @@
-//! Which [`Level`] other nodes are known to have (M1). A card holds as long as its connection: another program makes another one.
+//! Tracks the [`Level`] that each other node is known to support (M1).
+//!
+//! A handshake is valid for as long as its connection, because a different binary has to connect
+//! again.
 
 use pinion_io::{Mono, planted};
 use pinion_state::NodeId;
@@ -25,7 +28,8 @@ impl RemoteRequester {
 }
 
 impl Links {
-    /// Tells all guests, present and future, that a level is in force. Later replies arrive after that.
+    /// Tells all remote requesters, present and future, that a level is in force. Later replies
+    /// arrive after that.
     pub fn announce_level(&mut self, level: Level) {
         if level > self.announced {
             self.announced = level;

@@ -34,7 +34,8 @@ impl Starts {
         Extras { start, progress: progress.unwrap_or_default(), ..Extras::default() }
     }
 
-    /// Call it for a guest that has sent a further packet, which shows that it has accepted its welcome.
+    /// Call it for a remote requester that has sent a further packet, which shows that it has
+    /// accepted its welcome.
     pub fn note(&self, (peer, start): (u64, Start)) {
         self.0.iter().for_each(|it| it.starts.note(NodeId(peer), start));
     }

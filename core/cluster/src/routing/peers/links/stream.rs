@@ -1,10 +1,10 @@
-//! One connection, and the order in which its packets leave.
+//! One connection between nodes, and the order in which it sends its packets.
 //!
-//! | what | leaves |
+//! | packets | when they are sent |
 //! |---|---|
 //! | heartbeats, votes, acknowledgements, the clock, pings | at the end of the turn |
 //! | entries and requests | in their order, as long as the kernel has taken all but [a few](crate::routing::peers::Neighbours::ahead_bytes_max) bytes of them; long ones in parts |
-//! | pieces of snapshots | one by one, when the kernel has taken the one before |
+//! | pieces of snapshots | one at a time, after the kernel has taken the previous one |
 //!
 //! Entries and pieces wait for bytes of their own kind only, so nothing starves them.
 
