@@ -1,4 +1,4 @@
-//! Where the admin thread asks the cores, and where they leave their answers.
+//! The shared state through which the admin thread requests figures and the cores return them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

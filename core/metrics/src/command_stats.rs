@@ -1,8 +1,8 @@
-//! What each command cost: counted per command (or subcommand), by the core of the connection.
+//! Statistics per command or subcommand, recorded by the core of the connection.
 //!
-//! The number of labels is that of the table of commands; a code of an error is the server's own word, and beyond
-//! [`CODES_MAX`] of them they share [`OTHER`]. A command has figures from its first reply on: about 32 KiB, and 2.3 KiB for
-//! each stage that any of its requests took time in.
+//! The command table bounds the number of labels. Error codes come from the server, and those
+//! beyond the first [`CODES_MAX`] share [`OTHER`]. A command's statistics are allocated at its
+//! first reply: about 32 KiB, plus 2.3 KiB for each stage in which any of its requests spent time.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,5 @@
-//! What a core counts. No labels: one number per name and core, summed over cores for whoever asks.
+//! The counters of a core. They have no labels: there is one number per name and core, and reports
+//! sum them over the cores.
 
 use pinion_io::Mono;
 

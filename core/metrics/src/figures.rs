@@ -1,4 +1,4 @@
-//! What a core tells about itself, in plain numbers.
+//! The figures that a core reports about itself, as plain numbers.
 
 use hdrhistogram::Histogram;
 use pinion_shard::{RangeLoad, ReplicaStatus};

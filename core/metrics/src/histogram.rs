@@ -1,7 +1,8 @@
-//! A compact histogram of durations: where one of two digits would take too much memory for how many there are.
+//! A compact histogram of durations, for series that are too numerous for histograms with two
+//! significant digits.
 //!
-//! Each power of two is cut into [`PARTS`] buckets, so that what is told of a value is wrong by a sixteenth of it at most.
-//! Nothing is allocated before the first value; from then on a spread takes [`BYTES`].
+//! Each power of two is divided into [`PARTS`] buckets, so a reported value is off by at most 1/16.
+//! A histogram allocates nothing until its first value, and [`BYTES`] from then on.
 
 use crate::stages::TICKS_MAX;
 
@@ -10,12 +11,12 @@ pub const PARTS: usize = 1 << PART_BITS;
 const PART_BITS: u32 = 3;
 /// All buckets: values below [`PARTS`] have one each.
 const BUCKETS: usize = PARTS + (TICKS_MAX.ilog2() - PART_BITS) as usize * PARTS;
-/// Bytes of a spread that holds something.
+/// The size of a non-empty histogram, in bytes.
 pub const BYTES: usize = size_of::<DurationHistogram>() + BUCKETS * size_of::<u64>();
-// As the module page of the tally states it.
+// The header of `command_stats` states this size.
 const _: () = assert!(BYTES <= 2_304);
 
-/// See the module page.
+/// A histogram of durations with logarithmic buckets, which are allocated on first use.
 #[derive(Clone, Debug, Default)]
 pub struct DurationHistogram {
     buckets: Option<Box<[u64; BUCKETS]>>,

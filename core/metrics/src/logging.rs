@@ -1,17 +1,17 @@
-//! What the server tells people while it runs: lines with a level and fields, as text or JSON, on standard output or in a
-//! file.
+//! The server log: lines with a level and fields, as text or JSON, on standard output or in a file.
 //!
-//! Any thread tells something with the macros of `tracing`; nobody waits for the line to be written. One thread writes.
+//! Any thread logs with the macros of `tracing`, and does not wait for the write. One thread writes
+//! all lines.
 //!
 //! | rule | how |
 //! |---|---|
-//! | a pinned core never blocks | it leaves the line in a queue of [`QUEUE_LINES`], without a lock; when that is full the line is lost, counted, and the count is told |
-//! | a storm never floods | of one kind (one place in the code) [`limit::LINES_MAX`] lines are written in [`limit::WINDOW_MILLIS`]; the others are counted and told in one line |
+//! | a pinned core never blocks | a lock-free queue holds [`QUEUE_LINES`] lines; further ones are dropped, and their count is logged |
+//! | a burst never floods the log | a call site writes [`limit::LINES_MAX`] lines per [`limit::WINDOW_MILLIS`]; one line counts the rest |
 //! | memory stays bounded | a line has at most [`line::BYTES_MAX`] bytes, message and fields together |
-//! | no secrets | nobody tells arguments of commands, keys or values; control characters are escaped |
+//! | no secrets | callers log no command arguments, keys or values; control characters are escaped |
 //!
-//! What is bounded by itself (starting, stopping, reloading, groups that refuse to serve) is told under the target [`NODE`]
-//! and is not limited.
+//! Events that are rare by nature (start, stop, reload, groups that refuse to serve) use the target
+//! [`NODE`], which has no rate limit.
 
 pub mod limit;
 pub mod line;

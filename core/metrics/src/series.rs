@@ -1,18 +1,20 @@
-//! Durations by name, as cores tell them to each other and to who asks: each with its buckets, so that whoever looks twice
-//! knows the percentiles of what came between.
+//! Named histograms of durations, in the form that cores send to each other and to clients.
 //!
-//! | name | of which durations |
+//! A series includes its buckets, so a reader can compute the percentiles of the interval between
+//! two samples.
+//!
+//! | name | what it measures |
 //! |---|---|
-//! | `stage/NAME` | of a stage, of every request; `stage/total`: of all stages |
-//! | `command/COMMAND/NAME` | of a stage, of the requests of a command that it took any time; `total` of all of them |
-//! | `stall/CLASS` | of what held the core up |
-//! | `sync/KIND` | of durable writes, of syncs of files and directories, from submission to completion |
-//! | `follower/network` | of the ways of an entry to a follower and of its answer back, with the waits for a turn at both ends; told by leaders, of answers that came before the entry was applied |
-//! | `follower/disk` | in which these entries waited for the disk of the follower |
-//! | `transaction/STEP` | in which a batch of transactions waited for its locks, its prepares or its commit |
-//! | `socket/receive` | in which input waited in a client's socket, once per read; needs `socket-timestamps` |
+//! | `stage/NAME` | one stage, over all requests; `stage/total` is the sum of the stages |
+//! | `command/COMMAND/NAME` | one stage, over the command's requests that spent time in it; `total` covers all its requests |
+//! | `stall/CLASS` | stalls of the core |
+//! | `sync/KIND` | durable writes, and syncs of files and directories, from submission to completion |
+//! | `follower/network` | an entry's round trip to a follower, with the waits for a turn at both ends; leaders record it for answers that arrive before the entry is applied |
+//! | `follower/disk` | the wait of those entries for the follower's disk |
+//! | `transaction/STEP` | the wait of a batch of transactions for its locks, its prepares or its commit |
+//! | `socket/receive` | the wait of input in a client's socket, once per read; needs `socket-timestamps` |
 //! | `socket/send` | from the end of the stages until the kernel had taken all sends of that turn, once per reply |
-//! | `client/unsent` | in which a client took nothing of what it was sent, up to when it did |
+//! | `client/unsent` | the time for which a client read none of its output, until it read again |
 
 use std::fmt;
 
@@ -91,7 +93,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// That of a spread.
+    /// The series of a [`DurationHistogram`].
     #[must_use]
     pub fn of(name: Name, histogram: &DurationHistogram) -> Self {
         let (count, sum, max) = (histogram.count(), histogram.sum(), histogram.max());

@@ -1,8 +1,9 @@
-//! The requests that took longest, with their whole stage record.
+//! The slowest requests, with their stage timings.
 //!
-//! A core keeps the [`SLOWEST_MAX`] slowest since they were last forgotten, and the newest of those above a threshold, for
-//! SLOWLOG. The slowest are ranked with their socket waits, whereas SLOWLOG uses the stages only.
-//! Both are bounded: a record takes [`sketch::BYTES_MAX`] bytes of arguments at most, and about 300 more.
+//! A core keeps the [`SLOWEST_MAX`] slowest requests since the last reset. For SLOWLOG, it also
+//! keeps the newest requests above a threshold. The ranking of the slowest includes socket waits,
+//! whereas SLOWLOG uses only the stages. Both lists are bounded: a record takes at most
+//! [`sketch::BYTES_MAX`] bytes of arguments, and about 300 more.
 
 pub mod sketch;
 
@@ -112,7 +113,7 @@ pub fn read(answers: &[Vec<u8>]) -> Vec<Record> {
     records
 }
 
-/// What a core keeps. See the module page.
+/// The slow log and the slowest requests of one core.
 pub struct Slow {
     /// What SLOWLOG keeps, oldest first.
     log: VecDeque<Rc<Record>>,

@@ -1,12 +1,13 @@
-//! What took as long as `latency-monitor-threshold` says, or longer: the events that LATENCY tells of.
+//! The events that LATENCY reports: those that took at least `latency-monitor-threshold`.
 //!
-//! | event | what took long |
+//! | event | what it measures |
 //! |---|---|
-//! | `command` | a request, from its last byte read to the send of its reply, the wait for the log included |
-//! | `fast-command` | the same of a command that is flagged `fast` |
-//! | a class of [`stalls`](crate::stalls) | what held a core up |
+//! | `command` | a request, from reading its last byte to sending its reply, with the wait for the log |
+//! | `fast-command` | the same, for a command with the flag `fast` |
+//! | a class of [`stalls`](crate::stalls) | a stall of a core |
 //!
-//! A core keeps the longest of each of the last [`SAMPLES_MAX`] seconds in which there was one, by event.
+//! For each event, a core keeps the maximum of each of the last [`SAMPLES_MAX`] seconds in which
+//! the event occurred.
 
 mod text;
 
@@ -23,7 +24,7 @@ pub const SAMPLES_MAX: usize = 160;
 /// Events there are.
 const EVENT_COUNT: usize = 2 + CLASS_COUNT;
 
-/// What took long. See the module page.
+/// The kind of a latency event: a command, a fast command or a class of stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Event(u8);
 

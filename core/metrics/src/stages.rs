@@ -1,4 +1,4 @@
-//! Where the time of a request goes: nine stages that partition its critical path.
+//! The nine stages that partition the critical path of a request, and their timestamps.
 //!
 //! | stage | ends when |
 //! |---|---|
@@ -14,10 +14,11 @@
 //!
 //! The waits in the socket before and after these stages are [measured separately](crate::series::SOCKET_WAITS).
 //!
-//! The path begins when its last byte was taken from the kernel. A [`StageTiming`] holds one reading of the time-stamp
-//! counter per stage, shared by all requests that passed it together; a stage that a request did not pass (a read is not
-//! proposed) takes no time. Readings of two cores may differ by some ticks: each is clamped between its predecessor
-//! and the end, so that the stages of a request sum to its whole **exactly**.
+//! The path begins when the request's last byte is read from the kernel. A [`StageTiming`] holds
+//! one reading of the time-stamp counter per stage, shared by all requests that passed the stage
+//! together. A skipped stage takes no time: a read, for example, is not proposed. The counters of
+//! two cores may differ by a few ticks. So each reading is clamped between its predecessor and the
+//! end, and the stages of a request sum to its total **exactly**.
 
 use hdrhistogram::Histogram;
 
@@ -40,7 +41,7 @@ pub const STAGES: [Stage; STAGE_COUNT] = [
     Stage::Reply,
 ];
 
-/// One stage. See the module page.
+/// One of the nine stages of a request's critical path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     Parse,
@@ -82,7 +83,7 @@ pub struct StageTiming {
 }
 
 impl StageTiming {
-    /// A trail with these marks.
+    /// A stage timing with these marks.
     #[must_use]
     pub const fn from_marks(marks: [u64; MARK_COUNT]) -> Self {
         Self { marks }
@@ -203,7 +204,8 @@ impl Stages {
         }
     }
 
-    /// Records `count` requests that share a trail, a start and an end. Answers how long each stage of them took.
+    /// Records `count` requests that share a stage timing, a start and an end. Returns the duration
+    /// of each stage.
     pub fn record(&mut self, timing: &StageTiming, start: u64, end: u64, count: u64) -> [u64; STAGE_COUNT] {
         let (durations, displaced) = timing.measure(start, end);
         self.displaced_ticks = self.displaced_ticks.saturating_add(displaced.saturating_mul(count));
@@ -281,7 +283,7 @@ impl Stages {
             .iter_recorded()
             .map(|bucket| {
                 let value = bucket.value_iterated_to();
-                // The middle of those that count as equal, as a spread tells it.
+                // The midpoint of the bucket, as `DurationHistogram` reports it.
                 ((histogram.lowest_equivalent(value) + value) / 2, bucket.count_since_last_iteration())
             })
             .collect();

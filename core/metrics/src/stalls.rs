@@ -1,16 +1,17 @@
-//! What held a core up, by class.
+//! Stalls of a core's event loop, by class.
 //!
-//! | class | what took a millisecond or more |
+//! | class | what took 1 ms or more |
 //! |---|---|
-//! | apply … replies | a turn; the phase that took most of it names the class |
-//! | background | a slice of the work that nobody waits for |
-//! | carry-out | the host, between the end of a turn and the next: giving sends and messages out, taking events in |
-//! | enter | a system call that was not to wait: the kernel worked for us, or ran somebody else |
-//! | preempted | nothing of ours: the core looked for news or gave way, and the kernel ran somebody else |
-//! | overslept | sleep beyond a deadline: the timer or the scheduler was late. A core in use sleeps for five milliseconds at most |
-//! | disk | a durable write or a sync, ten milliseconds or more beside the stalls of its core |
+//! | apply … replies | a turn; its longest phase names the class |
+//! | background | a slice of background work |
+//! | carry-out | the host's work between two turns: submitting sends and messages, collecting events |
+//! | enter | a non-blocking system call, in which the kernel worked for the core or ran another thread |
+//! | preempted | another thread ran while the core polled or yielded |
+//! | overslept | sleep past a deadline, because the timer or the scheduler was late; an active core sleeps for at most 5 ms |
+//! | disk | a durable write or a sync that took 10 ms or more, not counting stalls of its core |
 //!
-//! When the kernel takes the CPU in the midst of a turn, the phase that it interrupted is named: a counter cannot tell.
+//! If the kernel preempts a core during a turn, the stall counts for the interrupted phase, because
+//! a counter cannot tell the difference.
 
 use crate::histogram::DurationHistogram;
 
@@ -24,7 +25,7 @@ pub const CLASS_COUNT: usize = 11;
 /// Phases of a turn: the first classes.
 pub const PHASE_COUNT: usize = 6;
 
-/// What held a core up. See the module page.
+/// The class of an event-loop stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
     Apply,

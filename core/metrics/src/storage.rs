@@ -1,8 +1,9 @@
-//! What the rows of a core take, and what they cost: for `PINION STORAGE` and for metrics.
+//! The size and cost of one core's stored data, for `PINION STORAGE` and for metrics.
 //!
-//! `PINION STORAGE` answers, per core, names and values in turn: `"core"`, `"memtable_bytes"`, `"cache_bytes"`, every name of
-//! [`FIGURES`], then `"levels"`, `"groups"` and `"damages"`. A level is `[tables, bytes, rows]`; a group is `[number, bytes of its
-//! tables and large values, hits of the block cache, misses]`; damage is told in words.
+//! For each core, `PINION STORAGE` returns alternating names and values: `"core"`,
+//! `"memtable_bytes"`, `"cache_bytes"`, every name in [`FIGURES`], then `"levels"`, `"groups"` and
+//! `"damages"`. A level is `[tables, bytes, rows]`. A group is `[number, bytes of its tables and
+//! large values, block cache hits, misses]`. Damage is described as text.
 
 use pinion_lsm::IoClass::{Compaction, Flush, Log, Read, Scrub, Snapshot};
 use pinion_lsm::{CacheMetrics, Damage, Engine, Lookups, ScrubMetrics, TreeMetrics};

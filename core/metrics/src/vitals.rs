@@ -1,5 +1,7 @@
-//! What the system says about the process: memory and CPU, for INFO. The thread that waits for signals reads it from time
-//! to time; cores look at what it read last, because a core asks nobody.
+//! The memory and CPU usage of the process, for INFO.
+//!
+//! The thread that waits for signals samples them periodically. Cores read the last sample, because
+//! a core makes no system call for it.
 
 use std::path::PathBuf;
 use std::sync::OnceLock;

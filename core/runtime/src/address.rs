@@ -1,4 +1,4 @@
-//! The ends of a connection, as they are shown to people.
+//! The addresses of a connection's two ends, for display.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

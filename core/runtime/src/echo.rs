@@ -1,4 +1,5 @@
-//! A machine that sends back what it receives: for tests of hosts, and for comparing hosts without a database in the way.
+//! A machine that echoes its input. It serves to test hosts, and to compare them without a
+//! database.
 
 use pinion_state::Now;
 use rustc_hash::FxHashMap;
@@ -9,7 +10,7 @@ use crate::{ConnId, Event, Exit, Inbox, Outbox};
 /// Receiving pauses above this many unsent bytes of a connection, and goes on below half of it.
 pub const ECHO_UNSENT_BYTES_MAX: usize = 1 << 20;
 
-/// The echo machine. See the module page.
+/// A machine that sends each connection's input back to it.
 #[derive(Default)]
 pub struct Echo {
     conns: FxHashMap<ConnId, EchoConn>,

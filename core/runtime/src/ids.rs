@@ -1,4 +1,4 @@
-//! Identities of what a core serves.
+//! [`ConnId`], the identifier of a connection on its core.
 
 use std::fmt;
 

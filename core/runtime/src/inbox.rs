@@ -1,8 +1,9 @@
-//! What happened since the last turn.
+//! The input of a turn: the events since the previous turn.
 //!
-//! The host fills the inbox, closes it, samples the time and calls the turn; the machine reads events by index and their
-//! bytes in place. At the end of the turn the host empties the inbox and takes the memory back: a machine copies what
-//! it still needs (an incomplete command) during the turn.
+//! The host fills the inbox, closes it, samples the time and runs the turn. The machine reads the
+//! events by index, and their bytes in place. After the turn, the host empties the inbox and
+//! reclaims the memory. So the machine must copy what it still needs, such as an incomplete
+//! command.
 //!
 //! | invariant | who keeps it |
 //! |---|---|
@@ -139,7 +140,7 @@ pub enum Event {
 /// Room for copied bytes that is kept from turn to turn.
 const COPIED_BYTES_KEPT: usize = 1 << 20;
 
-/// The inbox of one core. See the module page.
+/// The events and received bytes for one turn of a core.
 #[derive(Default)]
 pub struct Inbox {
     events: Vec<Event>,
@@ -293,7 +294,7 @@ impl Inbox {
         self.events.push(Event::Message { from, chunk: Chunk { place, len } });
     }
 
-    /// For hosts: a chore is done.
+    /// For hosts: reports that a blocking job is done.
     pub fn push_blocking_job_done(&mut self, ticket: u32, answer: Vec<u8>) {
         let place = ChunkSource::Message(u32::try_from(self.messages.len()).expect("few messages per turn"));
         let len = u32::try_from(answer.len()).expect("an answer is short");

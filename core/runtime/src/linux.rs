@@ -1,4 +1,4 @@
-//! The host of production: one ring per core for sockets and disk, entered once per turn.
+//! The production host: one ring per core for sockets and disk, entered once per turn.
 //!
 //! The [ring] is an interface of operations and completions. The rest of this page describes its default back
 //! end, io_uring.
@@ -11,8 +11,9 @@
 //! | background | if the machine has work that nobody waits for: what is queued is submitted, then slices of it run until there is news |
 //! | enter | one system call submits everything and waits: not at all while there is work, else until something happens or the deadline |
 //!
-//! What may block in the kernel (sync, rename, unlink, preallocation) is done by kernel workers; they are kept on the CPUs
-//! that no core is pinned to, where there are any. A sleeping core is woken by a message to its ring, and only then.
+//! Kernel workers run the calls that may block (sync, rename, unlink, preallocation). They stay on
+//! the CPUs that no core is pinned to, if there are any. A message to its ring wakes a core, and is
+//! sent only if the core sleeps.
 
 mod cores;
 mod dial;

@@ -1,13 +1,15 @@
-//! What a turn wants done.
+//! The output of a turn: the actions that the host is to perform.
 //!
-//! The machine fills the outbox during a turn; the host carries it out after the turn, in order. Buffers come from the
-//! outbox's pool and return to it by themselves: a buffer given away belongs to the host until the kernel (or the sibling
-//! core) has taken it.
+//! The machine fills the outbox during a turn, and the host performs the actions afterwards, in
+//! order. Buffers come from the outbox's pool and return to it automatically. A submitted buffer
+//! belongs to the host until the kernel or the sibling core has taken it.
 //!
-//! Sends of one connection reach the client in order; each answers with one [`Event::Sent`](crate::Event::Sent), or
-//! several in a row with one for their sum, or one `Broken` for all. The machine counts what is outstanding and stops reading from who does not read.
+//! The sends of a connection reach the client in order. Each produces one
+//! [`Event::Sent`](crate::Event::Sent). Consecutive sends may share one event for their sum, and
+//! one `Broken` covers all. The machine counts the outstanding bytes, and stops reading from a
+//! client that does not read.
 //!
-//! Disk submissions are not here: the host takes them from the [`pinion_io::disk::Disk`] handle.
+//! The host takes disk submissions from the [`pinion_io::disk::Disk`] handle, not from the outbox.
 
 use std::net::SocketAddr;
 
@@ -69,7 +71,7 @@ pub enum Exit {
     Poisoned(String),
 }
 
-/// The outbox of one core. See the module page.
+/// The actions that one turn of a core requests, and the pool of their buffers.
 #[derive(Default)]
 pub struct Outbox {
     actions: Vec<Action>,

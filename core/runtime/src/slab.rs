@@ -1,4 +1,4 @@
-//! The memory into which the kernel receives: equal buffers in one block.
+//! The kernel's receive buffers: one block of memory, divided into buffers of equal size.
 #![expect(unsafe_code, reason = "the kernel writes into buffers that are lent to it")]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};

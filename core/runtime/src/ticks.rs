@@ -1,4 +1,5 @@
-//! The time-stamp counter: cheap enough to read at every stage of a request, and good for nothing but measuring.
+//! The CPU's time-stamp counter. It is cheap enough to read at every stage of a request, and is
+//! suitable only for measurements.
 #![expect(unsafe_code, reason = "reading the counter is an intrinsic")]
 
 use std::sync::OnceLock;

@@ -1,6 +1,7 @@
-//! How many lines of one kind are written. A kind is one place in the code.
+//! The rate limit for each kind of log line. A kind is one call site.
 //!
-//! Any thread asks, and none waits: a kind has its place in a small table of numbers.
+//! Any thread can check the limit without blocking, because each kind has a slot in a small table
+//! of numbers.
 
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};

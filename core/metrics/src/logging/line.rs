@@ -1,4 +1,4 @@
-//! One line: what it says, and how it looks as text and as JSON.
+//! One log line, and its text and JSON formats.
 
 use std::fmt::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! Where the macros of `tracing` end: a line is made and left to the thread that writes.
+//! Receives the events of the `tracing` macros, and queues each as a line for the writer thread.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::SyncSender;

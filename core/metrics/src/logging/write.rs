@@ -1,4 +1,4 @@
-//! The thread that writes lines, and says how many are missing.
+//! The thread that writes log lines, and reports how many were dropped.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -38,7 +38,7 @@ struct Sink {
     file: Option<File>,
 }
 
-/// See the module page.
+/// Formats the queued log lines and writes them to the log's destination.
 pub struct Writer {
     shared: Arc<Shared>,
     format: Format,

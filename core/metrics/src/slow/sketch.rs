@@ -1,4 +1,4 @@
-//! The arguments of a request in a few bytes, without its secrets.
+//! A compact copy of a request's arguments, with its secrets removed.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -7,8 +7,9 @@
 //! | 2 | how many of its bytes follow |
 //! | … | these bytes |
 //!
-//! Arguments beyond those that are there were left out. [`show`] makes of it what the oracle shows: 32 arguments at most
-//! and 128 bytes of each. Here all of them together have [`BYTES_MAX`] bytes, so that long ones may be cut earlier.
+//! Trailing arguments may be omitted. [`show`] formats a sketch as the reference server does: at
+//! most 32 arguments, and 128 bytes of each. A whole sketch has at most [`BYTES_MAX`] bytes, so
+//! long arguments may be truncated earlier.
 
 use pinion_command::{CommandId, lookup};
 use pinion_io::planted;

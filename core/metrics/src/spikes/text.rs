@@ -1,4 +1,4 @@
-//! What LATENCY says in words and pictures.
+//! The text reports and graphs of LATENCY.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,9 +1,12 @@
-//! The memory of a server, as a ledger: every byte it may use belongs to one budget, and the budgets add up to the total.
+//! Divides a server's memory into budgets. Every byte that the server may use belongs to one
+//! budget, and the budgets add up to the total.
 //!
-//! A full budget pushes back (stop reading from a socket) or refuses with an error that says to retry; it never grows.
-//! A request or reply that is too large for its budget uses an overdraft of up to [`OVERDRAFT_BYTES_MAX`].
-//! Budgets are of the node. What can be idle on one core while another needs it is leased to cores in chunks ([`Budget`]);
-//! the rest is divided once.
+//! A budget never grows. When it is full, the server applies backpressure (it stops reading from a
+//! socket) or returns a retryable error. A request or reply that is too large for its budget uses
+//! an overdraft of up to [`OVERDRAFT_BYTES_MAX`].
+//!
+//! Budgets belong to the node. Cores reserve in chunks the memory that can be idle on one core
+//! while another needs it ([`Budget`]). The rest is divided once.
 
 mod overdraft;
 mod pool;
@@ -143,7 +146,8 @@ impl MemoryBudget {
         self
     }
 
-    /// What the cores lease for TLS. As much again is for what is opened in one turn.
+    /// The memory that the cores reserve for TLS. The same amount again is for one turn's decrypted
+    /// input.
     #[must_use]
     pub fn tls_memory(&self) -> Budget {
         match self.bytes(Use::Tls) / 2 {
@@ -164,7 +168,7 @@ impl MemoryBudget {
         usize::try_from(self.bytes(of) / self.cores).expect("memory is addressable")
     }
 
-    /// What cores lease.
+    /// The memory that cores reserve.
     #[must_use]
     pub fn budgets(&self) -> Budgets {
         let shared = |of| Budget::shared(self.bytes(of), self.cores);
@@ -199,7 +203,7 @@ impl MemoryBudget {
     }
 }
 
-/// The budgets that cores lease in chunks.
+/// The budgets that cores reserve in chunks.
 #[derive(Clone, Debug)]
 pub struct Budgets {
     /// Blocks of tables.
@@ -221,7 +225,7 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// Budgets of `bytes` each for one core, of which nothing is leased.
+    /// Budgets of `bytes` each for a single core, without a shared pool.
     #[must_use]
     pub fn fixed(bytes: u64) -> Self {
         let budget = Budget::fixed(bytes);
@@ -238,7 +242,7 @@ impl Budgets {
     }
 }
 
-/// What one core has leased of [`Budgets`].
+/// One core's reservations of [`Budgets`].
 #[derive(Debug)]
 pub struct Reservations {
     /// See [`Budgets`].

@@ -1,7 +1,7 @@
-//! The threads of a node: one per core, pinned, started together.
+//! Starts the threads of a node's cores: one pinned thread per core.
 //!
-//! A core is opened on its own thread and ring. Nobody is served before all of them are open; if one fails, all end, and
-//! nothing has been half-started.
+//! Each core opens on its own thread and ring. No client is served until all cores are open. If one
+//! fails to open, all exit, so a node is never half-started.
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -44,7 +44,7 @@ pub struct Plan {
     pub tls_memory: Budget,
 }
 
-/// Memory for TLS of a node whose ledger has no line for it, in bytes.
+/// The memory for TLS, in bytes, on a node whose memory budget has no entry for it.
 const TLS_BYTES: u64 = 64 << 20;
 
 impl Plan {

@@ -1,11 +1,14 @@
 //! Disk operations on the ring.
 //!
-//! Reads, writes, syncs, preallocation, opening, closing, renaming, linking, removing and making directories are
-//! submissions of the ring. What the ring has no operation for (listing a directory, asking for free space) or what never
-//! waits (the size of a file, opening a directory or what is being removed) is an ordinary system call: the first two happen at the start
-//! of a server and at most once a second.
+//! Reads, writes, syncs, preallocation, open, close, rename, link, remove and mkdir are submitted
+//! to the ring. Two kinds of operation are ordinary system calls:
 //!
-//! A failed write or sync is never tried again. Files are opened for direct I/O where their file system knows it.
+//! | kind | operations |
+//! |---|---|
+//! | the ring lacks them | listing a directory, querying free space; at start-up and at most once a second |
+//! | they never wait | the size of a file, opening a directory or a file that is being removed |
+//!
+//! A failed write or sync is never retried. Files use direct I/O if their file system supports it.
 #![expect(unsafe_code, reason = "disk operations point to buffers and paths that the kernel uses")]
 
 mod trash;

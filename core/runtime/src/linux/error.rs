@@ -1,4 +1,4 @@
-//! Why a host cannot start, in sentences for the person who starts it.
+//! The errors that keep a host from starting, with messages for the operator.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! What the hosts of one node share: bells, counts of connections, sockets on their way to another core, the wish to stop.
+//! The state that the hosts of one node share: wake-up signals, connection counts, sockets in
+//! transit to another core, blocking jobs and the stop request.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,7 +30,7 @@ pub struct Siblings {
     stop: AtomicBool,
     /// What the cores want carried out, oldest first: who asks, with which ticket.
     blocking_jobs: Mutex<VecDeque<(CoreId, u32, BlockingJob)>>,
-    /// Readable while there may be chores.
+    /// Readable while there may be blocking jobs.
     blocking_job_bell: OwnedFd,
 }
 
@@ -44,7 +45,7 @@ struct Member {
     /// The pipes that have news for it.
     announced: Mutex<Vec<Arc<pipe::Shared>>>,
     announced_count: AtomicUsize,
-    /// Answers to its chores.
+    /// The results of its blocking jobs.
     answers: Mutex<Vec<(u32, Vec<u8>)>>,
     answer_count: AtomicUsize,
 }
@@ -225,7 +226,8 @@ impl Siblings {
             || (closed && self.is_open())
     }
 
-    /// Leaves a chore of `core` for the thread that carries them out; too many are refused at once.
+    /// Queues a blocking job of `core` for the thread that runs them. Refuses it at once if too
+    /// many wait.
     pub(super) fn ask(&self, core: CoreId, ticket: u32, blocking_job: BlockingJob) {
         let mut blocking_jobs = self.blocking_jobs.lock().unwrap_or_else(PoisonError::into_inner);
         if blocking_jobs.len() == blocking_job::WAITING_MAX {
@@ -236,13 +238,13 @@ impl Siblings {
         rustix::io::write(&self.blocking_job_bell, &1_u64.to_ne_bytes()).expect("a bell can be rung");
     }
 
-    /// Readable while there may be chores.
+    /// Readable while there may be blocking jobs.
     #[must_use]
     pub const fn blocking_job_bell(&self) -> &OwnedFd {
         &self.blocking_job_bell
     }
 
-    /// Carries out the chores that wait, in their order, and wakes those who asked.
+    /// Runs the waiting blocking jobs in order, and wakes the cores that submitted them.
     pub fn carry_out_blocking_jobs(&self, carry_out: &mut dyn FnMut(BlockingJob) -> blocking_job::Answer) {
         // Silent if nothing rang. What is asked from here on rings again.
         let _ = rustix::io::read(&self.blocking_job_bell, &mut [0; 8]);
@@ -270,7 +272,7 @@ impl Siblings {
         }
     }
 
-    /// Takes the answers to the chores of `core`.
+    /// Takes the results of the blocking jobs of `core`.
     pub(super) fn take_answers(&self, core: CoreId) -> Vec<(u32, Vec<u8>)> {
         let member = &self.members[usize::from(core.0)];
         if member.answer_count.load(Ordering::Acquire) == 0 {

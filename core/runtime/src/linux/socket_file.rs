@@ -1,4 +1,4 @@
-//! A listening socket with a name in the file system.
+//! A listening Unix domain socket, and its file.
 
 use std::path::{Path, PathBuf};
 

@@ -1,16 +1,19 @@
-//! Whether a core that has nothing to do looks around for a moment before it sleeps.
+//! Decides whether an idle core polls briefly before it sleeps.
 //!
-//! Sleeping and waking cost more than a short look, but looking keeps the CPU from whoever shall send the next request. So a
-//! look gives way to everybody who needs the CPU: without that it took a quarter of it where clients shared it. And looking is
-//! on credit: sleeps that were so short that a look would have caught their end earn some, looks that found nothing, or during
-//! which somebody else took the CPU, cost much more.
+//! Sleeping and waking cost more than a short poll. But polling takes the CPU from the client that
+//! would send the next request. So a poll yields to any thread that needs the CPU. Without that, it
+//! took a quarter of a CPU that clients shared. Polling also needs credit. A sleep so short that a
+//! poll would have covered it earns some. A poll that finds nothing, or loses the CPU, costs much
+//! more.
 //!
-//! A core that waits for its log looks longer than one that waits for messages: a synced write of 4 KiB that a thread waits
-//! for asleep took 108 us here, awake 79 us. It also looks longer right behind it, for what the client that was answered asks next.
+//! A core polls longer for its log than for messages: a synced 4 KiB write was measured at 108 us
+//! with a sleeping thread, and at 79 us with a polling one. The core also polls longer right after
+//! the write, for the next request of the client that it answered.
 //!
-//! A core that has news while its log is under way, or behind many replies, gives way once more before it takes them ([`Courtesy`]): clients that share
-//! the CPU then send all they have, and one turn and one flush serve many. Durable writes of 200 clients on two cores that they
-//! shared went from 60 to 90 thousand a second.
+//! A core that has events during a log write, or after many replies, yields once more before it
+//! handles them ([`Courtesy`]). Clients that share the CPU then send all they have, so one turn and
+//! one flush serve many. With 200 clients that shared two cores, this raised durable writes from
+//! 60,000 to 90,000 a second.
 
 use pinion_io::Mono;
 

@@ -1,4 +1,4 @@
-//! What a completion is about, in the 64 bits that the ring carries for us.
+//! Identifies the operation of a completion, in the ring's 64 bits of user data.
 
 use crate::ConnId;
 

@@ -1,5 +1,5 @@
-//! The pool of chunks under a model checker: every interleaving of cores that lease and give back. The same source file is
-//! compiled against the checker's shared memory.
+//! Model checks of the chunk pool, over every interleaving of cores that reserve and release
+//! chunks. The production source file is compiled against the checker's shared-memory types.
 #![expect(clippy::duplicate_mod, reason = "the second copy stands on the model checker's shared memory")]
 
 use loom::thread;
@@ -29,7 +29,8 @@ mod pool;
 use pool::Pool;
 use sync::plant;
 
-/// Two cores lease two chunks each of three; one gives one back. What they hold and what is free is what there was.
+/// Two cores each reserve 2 of 3 chunks, and one releases a chunk. The held and the free chunks add
+/// up to the total.
 fn two_cores_lease() {
     loom::model(|| {
         let pool = Pool::new(3);
@@ -51,7 +52,7 @@ fn two_cores_lease() {
     });
 }
 
-/// O1: no chunk is leased twice, and none is lost, in any interleaving.
+/// O1: no chunk is reserved twice, and none is lost, in any interleaving.
 #[test]
 fn chunks_are_leased_once_and_none_is_lost() {
     two_cores_lease();

@@ -1,7 +1,8 @@
-//! What is free of one budget, in chunks that cores lease and give back.
+//! The free part of one budget, in chunks that cores reserve and release.
 //!
-//! `free + leased by all cores = chunks`, at every moment and in every interleaving: a chunk is leased once, and none is
-//! lost. A core that finds too little free says so; siblings that hold more than their share then give some back.
+//! In every interleaving, `free + reserved by all cores = chunks`: no chunk is reserved twice or
+//! lost. A core that finds too few free chunks signals that. Siblings that hold more than their
+//! share then release some.
 
 use super::sync::{Arc, AtomicU64, Ordering, planted};
 

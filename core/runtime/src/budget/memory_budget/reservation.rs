@@ -1,26 +1,27 @@
-//! What one core may use of a budget: a floor that is always its own, and chunks leased from the node's pool.
+//! One core's reservation of a budget: a guaranteed floor, plus chunks from the node's pool.
 //!
 //! ```text
-//! line of the ledger = floor of every core + chunks of the pool
-//! lease of a core    = its floor + the chunks it holds
+//! budget                = floors of all cores + chunks of the pool
+//! reservation of a core = its floor + the chunks it holds
 //! ```
 //!
-//! So the leases of all cores never exceed the line, no core can be starved, and a core alone under load may use half of
-//! what was meant for its siblings. Chunks that are idle go back; a core with more than its share gives one back when
-//! a sibling looked for some in vain, also when it uses them (a cache is never idle). Shares are equal, save [those of the cache](super::Shares).
+//! So the reservations never exceed the budget, and no core starves. A core that is alone under
+//! load may use half of its siblings' shares. Idle chunks return to the pool. When a sibling finds
+//! no free chunk, a core above its share releases one even if it is in use, because a cache is
+//! never idle. Shares are equal, except [those of the cache](super::Shares).
 
 use super::overdraft::{Loan, OVERDRAFT_BYTES_MAX, Overdraft};
 use super::pool::Pool;
 use super::sync::Arc;
 
-/// Of a line, this many parts are for the pool, out of [`PARTS`].
+/// The pool gets this many parts of a budget, out of [`PARTS`].
 const POOL_PARTS: u64 = 1;
 /// See [`POOL_PARTS`].
 const PARTS: u64 = 2;
 /// The pool has this many chunks for each core, so that one is small against a core's floor.
 const CHUNKS_PER_CORE: u64 = 16;
 
-/// A line of the ledger, as cores lease it. Clones are the same line.
+/// One budget of the node, from which cores reserve memory. Clones share the same budget.
 #[derive(Clone, Debug)]
 pub struct Budget {
     pool: Arc<Pool>,
@@ -34,7 +35,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// A line of `bytes` for `cores` cores.
+    /// A budget of `bytes` for `cores` cores.
     #[must_use]
     pub fn shared(bytes: u64, cores: u64) -> Self {
         if cores <= 1 {
@@ -53,7 +54,7 @@ impl Budget {
         }
     }
 
-    /// A line of one core: nothing of it is leased.
+    /// A budget for a single core, without a shared pool.
     #[must_use]
     pub fn fixed(bytes: u64) -> Self {
         Self {
@@ -72,7 +73,7 @@ impl Budget {
         Self { overdraft: Some(Overdraft::default()), ..self }
     }
 
-    /// What a core leases of this line, at first its floor.
+    /// A core's reservation of this budget, which starts at its floor.
     #[must_use]
     pub fn lease(&self) -> Reservation {
         Reservation { budget: self.clone(), chunks: 0, share: self.fair_chunks, wants: false }
@@ -144,7 +145,7 @@ impl Reservation {
         self.chunks > 0
     }
 
-    /// Whether `bytes` may be used; leases what is missing, as far as it is free.
+    /// Whether `bytes` may be used. Reserves the missing amount, as far as it is free.
     pub fn reach(&mut self, bytes: usize) -> bool {
         let Budget { pool, chunk_bytes, .. } = &self.budget;
         if bytes > self.bytes() && (self.chunks < self.share || !pool.is_wanted()) {
@@ -156,8 +157,9 @@ impl Reservation {
         reached
     }
 
-    /// Leases one chunk more than `used` bytes need, gives back what lies beyond, and one more when a sibling wants it and
-    /// this core has more than its share. Call it once a turn. Answers whether [`Reservation::bytes`] has changed.
+    /// Reserves one chunk more than `used` bytes need, gives back what lies beyond, and one more
+    /// when a sibling wants it and this core has more than its share. Call it once a turn. Answers
+    /// whether [`Reservation::bytes`] has changed.
     pub fn follow(&mut self, used: usize) -> bool {
         if !self.is_shared() {
             return false;
@@ -199,7 +201,8 @@ impl Drop for Reservation {
 mod tests {
     use super::*;
 
-    /// O1: whatever cores ask for, their leases stay within the line, and each always has its floor.
+    /// O1: whatever cores ask for, their reservations stay within the budget, and each always has
+    /// its floor.
     #[test]
     fn leases_stay_within_the_line() {
         for seed in 0..50 {

@@ -1,8 +1,9 @@
-//! Which core has a right to how many chunks of the cache: they go to where they spare the most reads of the disk.
+//! Assigns the chunks of the cache to the cores where they save the most disk reads.
 //!
-//! Once in a period each core tells how many reads more memory would have spared it. If that is over twice as many as for the core that
-//! needs it least, it takes the right to one chunk from that one; their [leases](super::Reservation) follow. A need is forgotten slowly: a cache
-//! that has just enough tells of none, and would else lose a chunk and take it back in every other period.
+//! Once per period, each core reports how many reads more memory would have saved it. If that is
+//! over twice the figure of the core with the least need, it takes one chunk of that core's share.
+//! Their [reservations](super::Reservation) follow. A need decays slowly, because a cache that has
+//! just enough reports none, and would otherwise lose and regain a chunk in alternate periods.
 //!
 //! Invariant: the shares add up to the chunks of the pool.
 

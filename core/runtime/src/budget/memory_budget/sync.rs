@@ -1,5 +1,6 @@
-//! What a pool uses of shared memory: the standard library's here, the model checker's in its tests (which compile the
-//! same file against it).
+//! The shared-memory types that a pool uses.
+//!
+//! These are the standard library's. The model tests compile the same file against the checker's.
 
 pub use std::sync::Arc;
 pub use std::sync::atomic::{AtomicU64, Ordering};

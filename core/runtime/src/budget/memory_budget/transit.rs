@@ -1,4 +1,5 @@
-//! Reply bytes on their way from one core to another: a budget of the node, counted where they leave and where they arrive.
+//! The node's budget for reply bytes in transit between cores. The sender and the receiver both
+//! update its count.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

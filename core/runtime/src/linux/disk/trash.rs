@@ -1,11 +1,13 @@
-//! The space of large files that were removed goes back to the file system in small pieces.
+//! Returns the space of large deleted files to the file system in small pieces.
 //!
-//! A file system mounted with `discard` tells the disk at once, and the log waits behind that: 20 ms for a table of 32 MiB on a virtual
-//! disk, 0.15 ms for a piece. So a file is held open while it loses its name, and then shortened step by step, as by the delete scheduler
-//! of RocksDB. Nobody can read it any more by then; when the process ends, the kernel takes the rest. This needs a thread, since the
-//! ring truncates only from Linux 6.9 on.
+//! A file system mounted with `discard` trims freed blocks at once, and log writes wait for that:
+//! 20 ms for a 32 MiB table on a virtual disk, but 0.15 ms for a piece. So a file is held open
+//! while it is unlinked, and then truncated step by step, as by RocksDB's delete scheduler. By then
+//! nobody can read it. If the process exits, the kernel frees the rest. This needs a thread,
+//! because the ring can truncate only since Linux 6.9.
 //!
-//! The kernel shortens a file that it removes in the same way, before the directory is synced: a cut of power finds nothing new.
+//! The kernel truncates a removed file in the same way, before the directory is synced. So a power
+//! loss exposes no new state.
 #![expect(clippy::disallowed_methods, reason = "a thread of the host, which no turn sees")]
 #![expect(unsafe_code, reason = "rustix has no call for leases")]
 

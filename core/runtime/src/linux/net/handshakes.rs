@@ -1,7 +1,7 @@
-//! Who shakes hands: a bounded number at once, one step at a time, within a time limit.
+//! Schedules TLS handshakes: a bounded number at once, one step at a time, within a timeout.
 //!
-//! A step may take a millisecond of the core, most of it for one signature. So a turn has one of them at most, and the clients
-//! that are served already wait for no more than that.
+//! A step can take 1 ms of the core, mostly for one signature. So a turn runs at most one step, and
+//! established clients wait no longer than that.
 
 use std::collections::VecDeque;
 
@@ -27,7 +27,7 @@ pub enum HandshakeState {
     Over,
 }
 
-/// See the module page.
+/// The queues of a core's waiting and running TLS handshakes.
 #[derive(Default)]
 pub struct Handshakes {
     waiting: VecDeque<ConnId>,
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(all.late(start, step), Err(Some(due)));
         assert_eq!(all.late(due, step), Ok(conn(2)));
         assert_eq!(all.late(due, step), Err(Some(due.plus_millis(HANDSHAKE_MS))));
-        // Others wait: there is less patience.
+        // Others wait, so the timeout is shorter.
         all.waiting.push_back(conn(9));
         let due = due.plus_millis(HANDSHAKE_CROWDED_MS);
         assert_eq!(all.late(Mono(due.0 - 1), step), Err(Some(due)));

@@ -1,13 +1,14 @@
-//! Connections that speak TLS: records are opened between the kernel and the inbox, and sealed between the queue and the
-//! kernel.
+//! TLS connections. Records are decrypted between the kernel and the inbox, and encrypted between
+//! the send queue and the kernel.
 //!
-//! | bound | what happens at it |
+//! | limit | what happens at it |
 //! |---|---|
-//! | handshakes ([`Handshakes`]) | the next clients wait, unread |
-//! | the memory for TLS | no client is let in; who sends a large record, or a long handshake, is closed; replies are sealed in small pieces |
-//! | what is sealed and not taken ([`PIECE_BYTES`]) | the rest waits plain, where it is counted |
+//! | handshakes ([`Handshakes`]) | further clients wait, unread |
+//! | the memory for TLS | no client is admitted; a large record or a long handshake closes its connection; replies are encrypted in small pieces |
+//! | encrypted, unsent bytes ([`PIECE_BYTES`]) | the rest waits as plaintext, where it is counted |
 //!
-//! Each [`Circle`] has bounds of its own. The machine is told of a connection when its handshake has succeeded, and of nothing else before.
+//! Each [`Circle`] has its own limits. The machine learns of a connection only after its handshake
+//! has succeeded.
 
 use std::collections::VecDeque;
 use std::fmt::Display;

@@ -1,4 +1,4 @@
-//! What the ring of this kernel lacks of what the host uses, for whoever looks before a start.
+//! Reports which io_uring features the host needs and this kernel lacks, for checks before a start.
 
 use io_uring::{Probe, opcode};
 

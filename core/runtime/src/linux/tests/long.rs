@@ -1,4 +1,4 @@
-//! Long replies, and clients that take none of them.
+//! Tests of long replies, and of clients that do not read them.
 
 use std::net::{TcpListener, TcpStream};
 

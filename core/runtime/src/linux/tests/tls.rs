@@ -1,4 +1,4 @@
-//! Clients that speak TLS, wrongly, late or not at all, over real sockets.
+//! Tests over real sockets with TLS clients, including faulty, slow and silent ones.
 
 #[path = "../../../../protocol/src/tls/testing.rs"]
 mod testing;
