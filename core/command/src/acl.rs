@@ -1,19 +1,19 @@
-//! Who may do what: users, their passwords and their rules, as redis-server 7.0.15 has them.
+//! Access control lists: users, their passwords and their rules, as in redis-server 7.0.15.
 //!
 //! ```text
 //! Users     the snapshot that all cores share: users by name
-//!   User      on or off, hashes of passwords, selectors
-//!     Selector  commands (a bit for each), patterns of keys, patterns of channels: a request must pass one of them whole
-//! Identity  what a connection keeps of its user: for one without restrictions, the check of a command is a look at a flag
+//!   User      on or off, password hashes, selectors
+//!     Selector  a bit per command, key and channel patterns; one selector must allow a whole request
+//! Identity  a connection's user; for an unrestricted user, the permission check tests one flag
 //! ```
 //!
 //! | invariant | why it holds |
 //! |---|---|
-//! | a request that was sent after the answer to a change is judged by the new rules, on every core | users are [published](pinion_mesh::publish); a core looks for a newer snapshot at the beginning of a turn |
-//! | a connection never acts for a user of the same name as its own that was made later | users have numbers that are not given twice |
-//! | nothing holds a password: what was given is hashed where it is read | [`Hash`] is made of it at once |
+//! | a request sent after the reply to a change is checked against the new rules, on every core | users are [published](pinion_mesh::publish), and a core loads the newest snapshot at the start of a turn |
+//! | a connection never acts for a later user of the same name | user ids are never reused |
+//! | no plaintext password is stored | it becomes a [`Hash`] as soon as it is read |
 //!
-//! Everything here is pure; files are read and written by `pinion_node`.
+//! This module does no I/O. `pinion_node` reads and writes the files.
 
 mod access;
 pub mod answer;

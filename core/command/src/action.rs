@@ -1,4 +1,4 @@
-//! What a request asks for.
+//! [`Action`], the parsed form of a request, and the types of its variants.
 
 use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::bus::Space;

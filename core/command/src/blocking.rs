@@ -1,4 +1,4 @@
-//! What the parsers of blocking commands have in common.
+//! The parts that the parsers of blocking commands share.
 
 use pinion_protocol::resp::{OwnedRequest, Request};
 use pinion_state::operation::{Encode, OperationBuf};

@@ -1,4 +1,4 @@
-//! Typed replies of the owners, in the client's protocol.
+//! Encodes the typed replies of groups in the client's protocol.
 
 use pinion_io::planted;
 use pinion_protocol::dump;

@@ -1,4 +1,4 @@
-//! What is wrong with a request, in the words of redis-server 7.0.15.
+//! The errors of invalid requests, with the messages of redis-server 7.0.15.
 
 use pinion_protocol::resp::{Encoder, Request};
 use pinion_state::limits::{KEY_BYTES_MAX, PATTERN_BYTES_MAX};

@@ -1,4 +1,5 @@
-//! Commands of redis-server 7.0.15 that are not served yet: they are told from those that nobody knows.
+//! The commands of redis-server 7.0.15 that Pinion does not implement yet. The list distinguishes
+//! them from unknown commands.
 
 use super::CommandId;
 

@@ -1,4 +1,7 @@
-//! Commands: from the arguments of a request to what is to be done, and from typed replies to the client's protocol.
+//! Parses requests into actions, and encodes typed replies in the client's protocol.
+//!
+//! Start with [`resolve`], [`Action`] and [`Spec`]. The crate starts no thread and does no I/O.
+//! Each core calls it on its own thread.
 //!
 //! ```text
 //! Request -> resolve: lookup -> arity -> authentication -> permission -> parser of the command -> Action
@@ -9,7 +12,7 @@
 //!            Action::Acl                                          from the users and their log
 //!            Action::Report                                       by whoever knows all cores
 //!            Action::Clients                                      by all cores that have clients
-//!            Action::Chore                                        beside the cores, where files may be touched
+//!            Action::BlockingJob                                  on another thread, which may use files
 //! ```
 //!
 //! [`TABLE`] is the only list of commands. Replies and errors are those of Redis, except for the differences

@@ -1,6 +1,6 @@
-//! From the arguments of a request to an [`Action`].
+//! Parses the arguments of a request into an [`Action`].
 //!
-//! What can be refused without looking at a row is refused here.
+//! The parser rejects every error that it can detect without reading stored data.
 
 use pinion_protocol::resp::{Request, parse_i64};
 use pinion_state::Key;

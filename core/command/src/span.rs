@@ -1,4 +1,4 @@
-//! The slots that the keys of a command or transaction lie between.
+//! The range of slots that the keys of a command or transaction span.
 
 use std::ops::RangeInclusive;
 

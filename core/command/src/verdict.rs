@@ -1,4 +1,4 @@
-//! Requests that Redis refuses for their arguments only after a look at the key.
+//! Argument errors that Redis reports only after it has looked up the key.
 
 use pinion_protocol::resp::Encoder;
 use pinion_state::{Key, Reply, ReplyError};

@@ -1,5 +1,5 @@
-//! What holds for client connections: how many there are, how long they may be silent, how much they may leave untaken. All
-//! of it may change while the server runs.
+//! The limits on client connections: their number, their idle time and their unread output. All of
+//! them can change while the server runs.
 
 use std::fmt;
 

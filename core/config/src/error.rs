@@ -1,4 +1,4 @@
-//! Errors of a configuration: which setting, from where, what was expected.
+//! Configuration errors. They name the setting, its source and the expected value.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Reading the TOML file into the same texts that flags and the environment give.
+//! Reads the TOML file into the same text values that flags and the environment supply.
 
 use std::path::Path;
 

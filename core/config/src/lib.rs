@@ -1,4 +1,8 @@
-//! The configuration of a server: one [table](SETTINGS) drives flags, environment, file, errors and documentation.
+//! The configuration of a server. One [table](SETTINGS) drives the flags, the environment, the
+//! file, the errors and the documentation.
+//!
+//! Start with [`Config`] and [`Setting`]. [`Live`] holds the settings that can change at run time.
+//! The crate starts no thread. The cores share a [`Live`] as a read-only snapshot.
 //!
 //! A setting `some-name` is the flag `--some-name`, the variable `PINION_SOME_NAME` and the key `some_name` (or
 //! `some-name`) of the TOML file. Flags win over the environment, the environment over the file, the file over the
@@ -203,7 +207,7 @@ pub struct Config {
     pub acl_log_max: usize,
     /// Bytes of memory above which commands that add to it are refused; 0: none.
     pub maxmemory: u64,
-    /// See [`pinion_lsm::Options::disk_bytes_per_second`].
+    /// See `pinion_lsm::Options::disk_bytes_per_second`.
     pub disk_bytes_per_second: u64,
     /// Bytes of tables that are read again in a second, to find damage; 0: none.
     pub scrub_bytes_per_second: u64,

@@ -1,6 +1,8 @@
-//! Settings that may change while the server runs (CONFIG SET, a reload), and what CONFIG GET shows of all of them.
+//! The settings that CONFIG SET or a reload can change at run time, and the values that CONFIG GET
+//! shows for all settings.
 //!
-//! All cores share one [`Live`] ([`pinion_mesh::publish`]); a change makes a new one, or none if any part of it is refused.
+//! All cores share one [`Live`] through `pinion_mesh::publish`. A change creates a new one. If any
+//! part of a change is refused, nothing changes.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,7 @@ use super::{
     TlsRules,
 };
 
-/// What is in force. See the module page.
+/// The current values of the settings that can change at run time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Live {
     /// Whether durations of requests are recorded; if not, they are only counted.
@@ -37,7 +39,7 @@ pub struct Live {
     pub acl_log_max: usize,
     /// Bytes of memory above which commands that add to it are refused; 0: none.
     pub maxmemory: u64,
-    /// See [`pinion_lsm::Options::disk_bytes_per_second`].
+    /// See `pinion_lsm::Options::disk_bytes_per_second`.
     pub disk_bytes_per_second: u64,
     /// Bytes of tables that all cores together read again in a second, to find damage; 0: none.
     pub scrub_bytes_per_second: u64,

@@ -1,4 +1,4 @@
-//! The nodes of a cluster.
+//! The settings that list the nodes of a cluster.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -29,7 +29,7 @@ pub struct Nodes {
     pub join: Option<Change>,
     /// Voters of each data group, if that is said.
     pub replication_factor: Option<u8>,
-    /// The sets of [`Nodes::endpoints`] on which data groups are founded, if that is said.
+    /// The sets of [`Nodes::endpoints`] on which data groups are bootstrapped, if that is said.
     pub placement: Vec<VoterSet>,
 }
 

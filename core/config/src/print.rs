@@ -1,4 +1,4 @@
-//! The configuration in force as a file with comments, for people and for the next start.
+//! Prints the effective configuration as a commented file, which a later start can read.
 
 use std::fmt::Write as _;
 

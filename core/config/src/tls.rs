@@ -1,4 +1,4 @@
-//! TLS for clients and between nodes: the files it needs, and what was made of them.
+//! The TLS settings for clients and between nodes: the files, and the identities loaded from them.
 
 use std::path::{Path, PathBuf};
 

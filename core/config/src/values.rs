@@ -1,4 +1,4 @@
-//! Reading single values. Each answers with what was expected when it was given something else.
+//! Parsers of single values. On invalid input, each returns a description of what it expected.
 
 use std::net::IpAddr;
 

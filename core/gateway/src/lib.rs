@@ -1,5 +1,7 @@
 //! Gateways: they translate other protocols into transactions on *records*.
 //!
+//! Start with [`Service`] and [`Store`].
+//!
 //! Any node answers any request. A gateway runs on a thread of its own,
 //! and reaches clocks, randomness and the cluster only through its [`Host`].
 //!

@@ -1,16 +1,18 @@
-//! What the server shows about itself over HTTP, on a port of its own: metrics, and whether it lives and is ready.
+//! The HTTP admin port: metrics, liveness, readiness and the web console.
 //!
-//! | path | answer |
+//! | path | response |
 //! |---|---|
-//! | `/metrics` | 200: everything that is counted, in the OpenMetrics text format, labels bounded ([`labels`]); CPU, memory, threads and files of the process as `process_…` |
-//! | `/livez` | 200 when every core answers within [`WAIT`]; 503 names those that do not |
-//! | `/readyz` | 200 when it also serves all of its groups, takes writes and was not asked to stop; 503 says what is the matter |
+//! | `/metrics` | 200: all metrics in the OpenMetrics text format, with bounded [`labels`]; the CPU, memory, threads and files of the process as `process_…` |
+//! | `/livez` | 200 if every core answers within [`WAIT`]; 503 names those that do not |
+//! | `/readyz` | 200 if the node also serves all its groups, accepts writes and is not stopping; 503 gives the reason |
 //! | `/console/` | the web console, which has its own rules: see `console` |
 //!
-//! The port is off unless `admin-port` is set. It has a thread of its own, which is on no core's CPU by itself; cores are
-//! asked through a `Board`: they look at it a few times a second and between turns, and answer in steps of some tens of
-//! microseconds. Requests are bounded: at most [`http::CONNECTIONS_MAX`] connections, five seconds for a request.
-//! Outside the console, only GET and HEAD are answered, and nothing that is shown is a secret: no keys, no values, no names of clients.
+//! The port is off unless `admin-port` is set. It has its own thread, which is not pinned to a
+//! core's CPU. That thread queries the cores through a `Board`. The cores check it between turns, a
+//! few times a second, and answer in steps of some tens of microseconds.
+//!
+//! The port allows at most [`http::CONNECTIONS_MAX`] connections, and 5 seconds per request.
+//! Outside the console, it answers only GET and HEAD, and shows no keys, values or client names.
 
 pub(crate) mod console;
 mod health;

@@ -1,8 +1,12 @@
-//! The first start of the nodes of a cluster: each learns who the others are before it founds its groups with them.
+//! Bootstraps a cluster: at the first start, each node learns the ids of the others before it
+//! creates its groups with them.
 //!
-//! Every node draws an id, writes it down, and asks the others for theirs, until all have answered; meanwhile it answers them. All
-//! come to the same cluster then. A node that was founded already goes on answering, so that one that was interrupted finds it.
-//! An id is written down before anybody hears it: who comes with another one has lost its directory, and is no member any more.
+//! Each node draws an id, stores it, and asks the others for theirs until all have answered.
+//! Meanwhile it answers their requests. So all nodes arrive at the same cluster. A bootstrapped
+//! node keeps answering, so that a node whose bootstrap was interrupted can finish.
+//!
+//! A node stores its id before it reveals it. So a node that returns with another id has lost its
+//! directory, and is no longer a member.
 #![expect(clippy::disallowed_types, reason = "nothing else runs yet: the nodes have no cores")]
 
 use std::fs::OpenOptions;
@@ -25,7 +29,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::calls::Caller;
 use super::joining::membership;
 
-/// Where the id stands until the node is founded.
+/// The file that stores the id until the node is bootstrapped.
 const FILE: &str = "FOUNDING";
 /// An empty file that is there until a node that joins has been ready for the first time.
 const JOINING: &str = "JOINING";
@@ -33,16 +37,17 @@ const JOINING: &str = "JOINING";
 const PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 /// People are told every so many rounds whom it waits for.
 pub(super) const ROUNDS_TOLD: usize = 100;
-/// Who is founded alone listens for so many rounds: nodes look for one another three times a second.
+/// A node that bootstraps alone listens for this many rounds. Nodes look for one another 3 times a
+/// second.
 const ROUNDS_ALONE: usize = 10;
 
-/// Why the nodes of a cluster are not founded together.
+/// Why the bootstrap of a cluster failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
     /// They were told different things.
     #[error("{0}")]
     Disagreement(String),
-    /// The others have been founded, with somebody else.
+    /// The other nodes were bootstrapped with a different node.
     #[error(
         "this data directory is new, but the cluster already exists: node {address} lists the members \
          {members}, of which {silent} cannot be reached. Pass --join with the id of a lost member to \
@@ -111,7 +116,8 @@ pub fn identity(directory: &Path, drawn: NodeId) -> Result<NodeId, BootstrapErro
     Ok(drawn)
 }
 
-/// Forgets the id that was written down, once the node is founded: who has lost everything but that must not take it up again.
+/// Removes the stored id after the bootstrap. A node that has lost everything else must not reuse
+/// it.
 ///
 /// # Errors
 /// When the directory cannot be written.
@@ -165,7 +171,7 @@ fn sync(directory: &Path) -> std::io::Result<()> {
 /// Asks the others until all have answered, and answers them at `listen_socket`. The caller has no cluster yet.
 ///
 /// # Errors
-/// When they do not agree, or have been founded without this one.
+/// When they do not agree, or have been bootstrapped without this one.
 pub fn found(
     caller: &Caller<'_>,
     listen_socket: &OwnedFd,
@@ -219,7 +225,7 @@ fn ask_others(
             let handshake =
                 answer.map_err(|(address, refusal)| BootstrapError::Refused { address, refusal })?;
             if let Some((bootstrap, _)) = membership(own, &handshake) {
-                // It was founded with them, and interrupted.
+                // It was bootstrapped with them, and interrupted.
                 return own
                     .other_groups(&handshake)
                     .map_or(Ok(bootstrap), |why| Err(BootstrapError::Disagreement(why)));
@@ -270,7 +276,7 @@ fn ask_others(
     Ok(together(own, &handshakes))
 }
 
-/// What a node is founded with that all `others` agree with.
+/// The bootstrap parameters of a node, on which all `others` agree.
 fn together(own: &Handshake, others: &[Handshake]) -> Bootstrap {
     let ids_at = |addresses: &[&Endpoint]| -> Vec<NodeId> {
         let there = others.iter().chain([own]).filter(|handshake| addresses.contains(&&handshake.endpoint()));
@@ -289,7 +295,8 @@ fn together(own: &Handshake, others: &[Handshake]) -> Bootstrap {
     }
 }
 
-/// What a person is told whose new node finds a cluster that was founded without it: whose place it could take.
+/// The advice for an operator whose new node finds a cluster that was bootstrapped without it:
+/// which member it could replace.
 fn late(caller: &Caller<'_>, handshake: &Handshake) -> BootstrapError {
     let own = &caller.own;
     let all = [own.listed(), handshake.known_endpoints(), vec![handshake.endpoint()]].concat();

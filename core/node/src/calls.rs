@@ -41,7 +41,7 @@ impl From<rustls::Error> for Failure {
     }
 }
 
-/// The card of a node, or the address that refused and its reason.
+/// The handshake of a node, or the address that refused and its reason.
 pub type Answer = Result<Handshake, (SocketAddr, String)>;
 
 /// Who asks, and answers.

@@ -38,10 +38,10 @@ pub enum NodeError {
     /// The data directory cannot be read.
     #[error("the data directory cannot be used: {0}")]
     Disk(#[from] DiskError),
-    /// The directory was founded otherwise, or damaged.
+    /// The directory was bootstrapped with other parameters, or is damaged.
     #[error(transparent)]
     Layout(#[from] LayoutError),
-    /// The nodes of a cluster cannot be founded together.
+    /// The nodes of a cluster cannot be bootstrapped together.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
     /// The groups cannot be homed on the cores there are.

@@ -1,4 +1,4 @@
-//! Nodes that join a cluster that was founded before, and members that are taken out of one.
+//! Nodes that join a cluster that was bootstrapped before, and members that are taken out of one.
 //!
 //! Who wants that asks the members, one after the other and again and again: the one that leads the catalog begins the change, and all
 //! tell who is a member by now.

@@ -1,4 +1,4 @@
-//! Where clients come in: the sockets of every core, bound before anything else is touched.
+//! The listening sockets of all cores. The node binds them before it changes anything else.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -16,7 +16,7 @@ const FREE_PORT_TRIES: u32 = 16;
 /// Other nodes that wait to be accepted by a core, at most.
 const NODES_WAITING_MAX: u32 = 64;
 
-/// The doors of a node.
+/// The listening sockets of a node.
 #[derive(Default)]
 pub struct NodeListeners {
     /// The bound sockets of each core.

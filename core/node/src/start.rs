@@ -434,7 +434,7 @@ impl Node {
         let spawner = tasks.spawner();
         let times = Rc::new(SyncTimes::new(ticks.clone()));
         let disk = disk.timed(&times).with_keys(self.settings.keys.clone());
-        // What cores lease begins with its floor.
+        // A core's reservation starts at its floor.
         let floors = Reservations::of(&self.settings.budgets);
         let cache = Cache::new(floors.cache.bytes());
         let rows = rows(floors.memtables.bytes(), self.blob_bytes_min);
@@ -547,7 +547,7 @@ fn stored_layout(directory: &Directory) -> Result<Option<Layout>, NodeError> {
     Ok(block_on(&disk, &mut DirectDisk::new(directory.path())?, None, layout::load(&disk))?)
 }
 
-/// What a node wants that was founded before.
+/// What a node wants that was bootstrapped before.
 fn bootstrap_of(layout: &Layout, config: &Config) -> Bootstrap {
     let founders = layout.founders.iter().map(|founder| founder.node()).collect();
     Bootstrap {
@@ -585,7 +585,8 @@ fn warn_of_a_wrong_list(config: &Config, cluster_view: &ClusterView) {
     }
 }
 
-/// With whom a node with a new directory is founded, or whom it joins, and how many data groups it has.
+/// With whom a node with a new directory is bootstrapped, or whom it joins, and how many data
+/// groups it has.
 fn bootstrap(
     config: &Config,
     directory: &Directory,
@@ -628,8 +629,8 @@ fn bootstrap(
     Ok((bootstrap::found(&caller, &listen_socket.socket, stop, say)?, config.groups))
 }
 
-/// Reads the layout of the directory, or founds it, gives up what a person said is lost, and homes the groups on the cores
-/// there are.
+/// Reads the layout of the directory, or bootstraps it, gives up what a person said is lost, and
+/// homes the groups on the cores there are.
 fn lay_out(
     config: &Config,
     (directory, volumes, keys): (&Directory, &Arc<Volumes>, &Keys),

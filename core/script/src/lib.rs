@@ -1,7 +1,7 @@
 //! Lua scripts and functions. A script runs once, on the node of its client, as a job of the
 //! coordinator. Only its effects are replicated.
 //!
-//! Start with [`job`]. Each core has its own [`Scripts`].
+//! Start with [`job`]. Each core has its own [`Scripts`], which stays on the core's thread.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! Handlers of the commands that address the server instead of keys.
 //!
-//! The rest of `command` declares and parses commands, and most other parts depend on it. These
-//! handlers are a layer above those parts: they inspect and change them through a [`Context`].
+//! `pinion_command` declares and parses commands, and most other parts depend on it. These handlers
+//! are a layer above those parts: they inspect and change them through a [`Context`].
 //!
 //! | module | commands |
 //! |---|---|
@@ -14,6 +14,7 @@
 //! | `sentinel` | SENTINEL |
 //! | `slowness`, `spikes`, `watching` | SLOWLOG, LATENCY, PINION LATENCY |
 //! | `keyviz` | PINION KEYVIZ |
+//! | `catalog`, `locks` | PINION CATALOG, PINION JOB, PINION PLAN, PINION LOCKS |
 //! | `debug` | DEBUG |
 
 mod catalog;

@@ -36,7 +36,8 @@ pub struct Settings {
     pub protected: bool,
     /// Bytes of the longest argument.
     pub value_bytes_max: usize,
-    /// What the cores lease of the node's memory: the settings of all cores of a node are clones of one.
+    /// The node's memory budgets, from which the cores reserve. All cores of a node hold clones of
+    /// the same budgets.
     pub budgets: Budgets,
     /// Bytes of memory that the whole server may use.
     pub memory_bytes_max: u64,

@@ -23,6 +23,10 @@
 //! | `transaction` | MULTI, EXEC and WATCH |
 //! | `coordination` | commands with keys in several groups |
 //! | `local_reads` | MGET and EXISTS, if this core leads all their groups |
+//! | `replica_reads` | reads from the local replica |
+//! | `order` | keeps pipelined commands in order |
+//! | `records` | the requests of gateways |
+//! | `streamed` | requests the chunks of streamed replies |
 //! | `script`, `shipping` | scripts and functions, and the core that runs them |
 //! | `notes` | requests to the coordinators of other cores |
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |

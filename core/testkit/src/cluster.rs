@@ -1,7 +1,7 @@
-//! Simulated nodes that talk to one another: real cores on all of them, each with its clock, and one network.
+//! A simulated cluster: nodes with real cores and their own clocks, on one simulated network.
 //!
-//! What a node sends to another arrives in order, in pieces, after a while, as over TCP. Between nodes that are cut off from each other,
-//! or one from the other, it stays where it is. A node that has crashed takes its connections with it.
+//! As over TCP, data between nodes arrives in order, in pieces and after a delay. A partition, in
+//! one direction or both, holds the data back. A crash closes the node's connections.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ impl Member {
     }
 }
 
-/// See the module page.
+/// A cluster of simulated nodes, and the network between them.
 pub struct Cluster {
     pub(super) members: Vec<Member>,
     /// Whether its only node is configured without any nodes.
@@ -102,7 +102,7 @@ const TURNS_MAX: u32 = 100_000;
 const NEVER: Mono = Mono(u64::MAX);
 
 impl Cluster {
-    /// Starts nodes that are founded together, one with each of these options.
+    /// Starts nodes that are bootstrapped together, one with each of these options.
     ///
     /// # Panics
     /// When one cannot be opened, or there is none.

@@ -1,11 +1,13 @@
-//! The simulated host: all cores of a node on one thread, virtual time, everything drawn from one seed.
+//! The simulated host. It runs all cores of a node on one thread, on virtual time, and draws all
+//! randomness from one seed.
 //!
-//! It drives the machines that the real host drives. Clients are byte streams: what they send arrives in pieces cut
-//! anywhere, after a drawn delay; messages between cores are delayed likewise, in order per pair. Disk operations
-//! complete when the simulated disk says so. One core takes a turn at a time, in drawn order. Every turn's input and
-//! output goes into the event hash: two runs of a seed give the same hash.
+//! It drives the same machines as the real host. Clients are byte streams, whose data arrives in
+//! arbitrary pieces after a random delay. Messages between cores are delayed too, and keep their
+//! order for each pair. The simulated disk decides when disk operations complete. Cores take turns
+//! one at a time, in random order. The input and output of every turn go into the event hash, so
+//! two runs of a seed give the same hash.
 //!
-//! Read first: [`SimHost::connect`], [`SimHost::send`], [`SimHost::run_until`].
+//! Start with [`SimHost::connect`], [`SimHost::send`] and [`SimHost::run_until`].
 
 mod ticks;
 mod wire;
@@ -84,7 +86,7 @@ impl<M> SimCore<M> {
     }
 }
 
-/// See the module page.
+/// A deterministic host that runs one machine per core and simulates their clients.
 pub struct SimHost<M> {
     cores: Vec<SimCore<M>>,
     wires: Vec<Wire>,
@@ -242,7 +244,8 @@ impl<M: Machine> SimHost<M> {
         self.open(core, |conn| Event::Accepted { conn, peer: address, local: address })
     }
 
-    /// Takes the pending dials, with host names resolved by `lookup`. The other dials fail.
+    /// Takes the pending dials, and resolves their host names with `lookup`. A dial fails if its
+    /// name does not resolve.
     pub fn resolve_dials(
         &mut self,
         lookup: impl Fn(&HostName) -> Option<IpAddr>,

@@ -1,5 +1,5 @@
-//! Simulated nodes that join a cluster, are taken out of it, or come in the place of one that has lost its disk, as `pinion_node` lets real
-//! ones.
+//! Adds and removes simulated nodes, and replaces those that lost their disk, as `pinion_node` does
+//! for real nodes.
 
 use pinion_io::Mono;
 use pinion_protocol::handshake::{Change, Handshake};

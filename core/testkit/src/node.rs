@@ -62,7 +62,7 @@ pub struct NodeOptions {
     pub debug: DebugAccess,
     /// What cluster clients are told; `None`: that this is no cluster.
     pub cluster: Option<Advertising>,
-    /// Its place, from 0 on, and how many nodes were founded together.
+    /// Its place, from 0 on, and how many nodes were bootstrapped together.
     pub member: (usize, usize),
     /// How many nodes had its place before.
     pub predecessors: u64,
@@ -154,8 +154,8 @@ pub enum StartError {
 pub type Node = SimHost<Core>;
 
 impl Node {
-    /// Opens the directory on a disk: founds it when it is new, moves groups when the number of cores has changed, and
-    /// opens the groups of every core.
+    /// Opens the directory on a disk: bootstraps it when it is new, moves groups when the number of
+    /// cores has changed, and opens the groups of every core.
     ///
     /// # Errors
     /// The disk, and why not.
@@ -340,7 +340,7 @@ pub(super) fn name_of(node: usize) -> HostName {
     format!("node{node}").parse().expect("it is a name")
 }
 
-/// What a node is founded with.
+/// What a node is bootstrapped with.
 pub(super) fn wanted_of(options: &NodeOptions) -> Wanted {
     let founders = (0..options.member.1 as u64).map(|node| NodeId(node + 1)).collect();
     let bootstrap = Bootstrap {

@@ -130,7 +130,8 @@ fn every_node_answers_for_every_key() {
     }
 }
 
-/// Clients that ask without a pause while groups are founded do not keep these from learning their slots.
+/// Clients that ask without a pause while groups are bootstrapped do not keep these from learning
+/// their slots.
 #[test]
 fn requests_wait_until_a_new_group_has_its_slots() {
     let mut cluster = Cluster::start(vec![NodeOptions::small(1, 6, seed(96)); 3]);

@@ -1,4 +1,4 @@
-//! The real binary: how it starts, refuses to start, stops, and what is there afterwards.
+//! Tests of the real binary: start-up, refused starts, shutdown, and the state that remains.
 #![expect(clippy::disallowed_types, reason = "these tests are clients")]
 
 mod admin;

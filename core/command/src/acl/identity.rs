@@ -10,7 +10,7 @@ use super::users::Users;
 /// No user has this id.
 const GATEWAY_ID: u64 = u64::MAX;
 
-/// What a connection keeps of its user. See the module page.
+/// The user that a connection acts for, and whether the connection is authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     user: Arc<User>,

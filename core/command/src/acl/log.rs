@@ -33,7 +33,7 @@ pub enum Reason {
 impl Reason {
     const ALL: [Self; 4] = [Self::Command, Self::Key, Self::Auth, Self::Channel];
 
-    /// The word of the oracle.
+    /// The name that the reference server uses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -31,7 +31,7 @@ const fn no_patterns<V>() -> Patterns<V> {
     IndexMap::with_hasher(FxBuildHasher)
 }
 
-/// See the module page.
+/// A set of allowed commands, with the keys and channels that they may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
     pub(super) commands: Commands,

@@ -1,4 +1,5 @@
-//! Converts users and access keys to and from the [accounts](pinion_shard::cluster_view::accounts) that a cluster shares.
+//! Converts users and access keys to and from the accounts that a cluster shares
+//! (`pinion_shard::cluster_view::accounts`).
 //!
 //! The value of a user is its root rules, and one more line per selector. The value of a key is its secret and the
 //! name of its user. Names and rules may hold any bytes, so each byte is stored as the character with its number.

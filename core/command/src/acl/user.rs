@@ -26,7 +26,7 @@ enum Payload {
     Checked,
 }
 
-/// See the module page.
+/// An ACL user: its name, credentials and permissions.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
     pub(super) id: u64,

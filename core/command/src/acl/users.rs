@@ -11,7 +11,7 @@ use super::user::User;
 /// The name of the user that a connection acts for before it says otherwise. It cannot be deleted.
 pub const DEFAULT: &[u8] = b"default";
 
-/// See the module page.
+/// A snapshot of all ACL users, by name.
 #[derive(Clone, Debug)]
 pub struct Users {
     by_name: BTreeMap<Vec<u8>, Arc<User>>,

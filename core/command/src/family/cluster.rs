@@ -1,4 +1,4 @@
-//! The cluster.
+//! The declarations of CLUSTER, READONLY, READWRITE and ASKING.
 
 use super::containers::CLUSTER;
 use crate::action::{Action, ClusterAsk};

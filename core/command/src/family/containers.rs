@@ -1,4 +1,4 @@
-//! Subcommands of the commands that are containers.
+//! The subcommands of container commands, such as ACL, CLIENT and CONFIG.
 
 mod acl;
 mod client;

@@ -1,4 +1,4 @@
-//! SENTINEL.
+//! The SENTINEL command.
 
 use crate::action::Action;
 use crate::table::{EMPTY, Spec};

@@ -1,4 +1,4 @@
-//! Who the client is and how it speaks.
+//! Local commands on the connection itself, such as PING and SELECT.
 
 use std::mem::take;
 

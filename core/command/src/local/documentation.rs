@@ -1,5 +1,7 @@
-//! What COMMAND DOCS tells of arguments and history. `documentation.txt` has it for every command of redis-server 7.0.15, those
-//! included that are not served yet:
+//! The arguments and history that COMMAND DOCS reports.
+//!
+//! `documentation.txt` holds them for every command of redis-server 7.0.15, including those that
+//! Pinion does not implement yet:
 //!
 //! ```text
 //! name, or container|name
@@ -7,9 +9,18 @@
 //!   > argument argument
 //! ```
 //!
-//! An argument is its name, `|` and its type; then, if it has them, `@` and the number of its key specification, `=` and its
-//! token (in quotes when there is more in it than letters, digits and `-`), `^` and the version that brought it, `!` and the one
-//! that deprecated it, `?` optional, `*` multiple, `+` multiple with the token each time, and in parentheses what it is made of.
+//! An argument is its name, `|` and its type, followed by any of these:
+//!
+//! | syntax | meaning |
+//! |---|---|
+//! | `@` | the number of its key specification |
+//! | `=` | its token, quoted if it has more than letters, digits and `-` |
+//! | `^` | the version that introduced it |
+//! | `!` | the version that deprecated it |
+//! | `?` | optional |
+//! | `*` | multiple |
+//! | `+` | multiple, with the token repeated each time |
+//! | parentheses | its nested arguments |
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! COMMAND: what the table says of itself.
+//! Answers COMMAND and its subcommands from the command table.
 
 use pinion_protocol::resp::{Encoder, Request};
 use pinion_state::glob_matches;

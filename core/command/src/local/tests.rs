@@ -1,4 +1,4 @@
-//! Local commands of one connection.
+//! Tests of the local commands of one connection.
 
 use pinion_protocol::resp::{Arguments, Limits, Next, Parser};
 

@@ -1,4 +1,4 @@
-//! What requests mean, and why others are refused.
+//! Tests of the actions that valid requests produce, and of the errors of invalid ones.
 
 use pinion_protocol::resp::{Arguments, Encoder, Limits, Next, Parser, Protocol};
 use pinion_state::{

@@ -11,7 +11,7 @@ pub const CORES_MAX: usize = 256;
 pub const GROUPS_MAX: usize = 256;
 /// Commands and subcommands that are told apart: more than the table has.
 pub const COMMANDS_MAX: usize = 512;
-/// Codes of errors that are told apart: more than the tally keeps.
+/// The number of distinct error codes. It exceeds what the command statistics keep.
 pub const CODES_MAX: usize = 130;
 
 /// Of `items`, the first `bound` as they are; the others added up under [`OTHER`]. The order stays.

@@ -1,8 +1,9 @@
 //! Limits the connections of the gateways, and makes room for new ones.
 //!
-//! A connection needs a place of its port, and a share of the memory that all ports have together. While a new
-//! connection lacks either, the oldest connections are asked to end. So idle clients keep out no other, and busy
-//! clients take turns. A protocol first finishes the requests that run, except those that only wait.
+//! A connection needs a permit of its port, and a share of the memory that all ports have together.
+//! While a new connection lacks either, the oldest connections are asked to close. So idle clients
+//! cannot lock others out, and busy clients take turns. A protocol first finishes its running
+//! requests, except those that only wait.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

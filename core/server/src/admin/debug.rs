@@ -1,11 +1,12 @@
-//! DEBUG: what test suites need, and nothing that harms. It is refused unless the setting `enable-debug-command` allows it.
+//! The harmless DEBUG subcommands that test suites need. DEBUG is refused unless
+//! `enable-debug-command` allows it.
 //!
-//! | subcommand | in Redis | here |
+//! | subcommand | in Redis | in Pinion |
 //! |---|---|---|
-//! | SLEEP | the server stands still | the answer comes later: nobody else waits |
-//! | RELOAD, LOADAOF | memory is filled from files anew | rows in memory are flushed to tables, where reads find them |
-//! | SET-ACTIVE-EXPIRE | whether expired keys are looked for | the same, on every core |
-//! | OBJECT | where a value lies, and how | how; it has no address |
+//! | SLEEP | blocks the server | delays the reply; no other client waits |
+//! | RELOAD, LOADAOF | reloads memory from files | flushes the memtables to tables, where reads find the data |
+//! | SET-ACTIVE-EXPIRE | turns the search for expired keys on or off | the same, on every core |
+//! | OBJECT | a value's address and encoding | the encoding; a value has no address |
 //! | PROTOCOL, ERROR | sample replies | the same |
 
 use pinion_cluster::exchange::message::Subject;

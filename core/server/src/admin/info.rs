@@ -1,9 +1,10 @@
 //! The text of INFO, under the names that dashboards read.
 //!
-//! A field of Redis is shown where it is true here. The lines of the last section, the key counts,
-//! are appended by the caller. `used_memory_rss` and `used_cpu_*` are at most half a second old.
-//! `used_memory_peak` is what the process occupied at most, rows in memory that was given before they came included. `cmdstat` and `latency_percentiles_usec` count the whole time in the server, the wait for the
-//! log included, where Redis counts its one thread's time of execution.
+//! INFO shows a Redis field only if it is meaningful for Pinion. The caller appends the last
+//! section, the key counts. `used_memory_rss` and `used_cpu_*` are at most half a second old.
+//! `used_memory_peak` is the peak size of the process, including memory that was allocated ahead of
+//! the data stored in it. `cmdstat` and `latency_percentiles_usec` count the whole time in the
+//! server, including the wait for the log, whereas Redis counts only execution time.
 
 use std::fmt::Write as _;
 use std::path::Path;

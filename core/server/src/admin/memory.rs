@@ -1,6 +1,8 @@
-//! What a server holds of its memory, in the words of Redis: the section of INFO, MEMORY STATS, MEMORY DOCTOR.
+//! Reports the server's memory use in the terms of Redis: the INFO section, MEMORY STATS and MEMORY
+//! DOCTOR.
 //!
-//! Nobody counts keys (see [`crate::admin::info`]), and the allocator is not asked: fields about them are left out, not guessed.
+//! These reports count no keys (see [`crate::admin::info`]) and do not query the allocator. Fields
+//! that would need either are omitted, not estimated.
 
 use pinion_metrics::counters::Counters;
 use pinion_protocol::resp::Encoder;

@@ -1,9 +1,10 @@
-//! What operators ask about the replicas of a node, and do to them.
+//! The commands by which operators inspect and change the replicas of a node.
 //!
-//! `PINION GROUPS [first]` answers an array of JSON texts: a [`NodeStatus`], then a [`CoreStatus`] for each core. It tells of a page of groups, so
-//! that ten thousand of them hold no turn up.
+//! `PINION GROUPS [first]` returns an array of JSON texts: a [`NodeStatus`], then a [`CoreStatus`]
+//! for each core. It reports one page of groups, so that 10,000 groups do not stall a turn.
 //!
-//! `PINION GROUP`, at the leader of a group, answers when a change was begun; [`USAGE`] has its forms.
+//! `PINION GROUP` runs at the leader of a group, and replies once the change has started. [`USAGE`]
+//! lists its forms.
 //!
 //! `PINION RESET-TIME` is such a change of the catalog group.
 

@@ -171,7 +171,8 @@ impl SharedUsers {
         self.has_pending().then(|| now.plus_millis(POLL_MS))
     }
 
-    /// Takes the answer to a chore. Returns true if the files of an ACL LOAD were read, and its reply must wait.
+    /// Takes the result of a blocking job. Returns true if the files of an ACL LOAD were read, and
+    /// its reply must wait.
     pub fn take_files(&mut self, ticket: u32, answer: &[u8]) -> bool {
         let is_it = |it: &Pending| it.gathering == ticket && matches!(it.stage, Stage::Reading);
         let Some(at) = self.pending.iter().position(is_it) else { return false };

@@ -1,4 +1,4 @@
-//! Answers about the requests that took longest: SLOWLOG and PINION SLOWEST.
+//! SLOWLOG and PINION SLOWEST, which report the slowest requests.
 //!
 //! `PINION SLOWEST [count]` answers, slowest first, an array per request: `["id", n, "time_ms", n, "core", n, "command",
 //! name, "client", address, "name", name, "arguments", [argument, …], "stages_ns", [stage, n, …, "total", n],

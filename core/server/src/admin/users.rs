@@ -72,7 +72,7 @@ impl Context<'_> {
         &self,
         change: impl FnOnce(&acl::Users) -> Result<acl::Users, E>,
     ) -> Option<Result<(), E>> {
-        // Core 0 installs shared users under the same lock, after the register has them.
+        // Core 0 installs shared users under the same lock, after the cluster view has them.
         let change = |users: &acl::Users| {
             if self.are_users_shared() { Err(None) } else { change(users).map_err(Some) }
         };

@@ -1,11 +1,14 @@
 //! PINION LATENCY, which reports every latency measurement of every core.
 //!
-//! `PINION LATENCY [family …]` answers, per core, names and values in turn: `"core"`, `"moment_ns"` (on the clock of the
-//! node), `"requests"`, `"input_bytes"`, `"output_bytes"`, `"syncing_ns"` (how long the oldest durable operation in flight
-//! has taken so far), `"series"` and `"untaken"`. A series is `[name, count, sum, max, [value, count, …]]`, values in
-//! nanoseconds; [`series`](pinion_metrics::series) has the names. Everything counts from the start, or from `PINION STAGES RESET`:
-//! what came between two looks is the difference. `untaken` has the clients that have taken nothing for longest: `[number,
-//! address, name, bytes, nanoseconds]`.
+//! For each core, `PINION LATENCY [family …]` returns alternating names and values: `"core"`,
+//! `"moment_ns"` (on the node's clock), `"requests"`, `"input_bytes"`, `"output_bytes"`,
+//! `"syncing_ns"` (the age of the oldest durable operation in flight), `"series"` and `"untaken"`.
+//!
+//! A series is `[name, count, sum, max, [value, count, …]]`, with values in nanoseconds.
+//! [`series`](pinion_metrics::series) lists the names. All figures accumulate from the start or
+//! from `PINION STAGES RESET`, so the difference of two samples covers the interval between them.
+//! `untaken` lists the clients that have not read for the longest time:
+//! `[number, address, name, bytes, nanoseconds]`.
 
 use pinion_io::Mono;
 use pinion_metrics::Observer;

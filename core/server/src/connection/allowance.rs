@@ -16,9 +16,9 @@ const STEP_BYTES: usize = 1 << 20;
 pub struct Allowance {
     lease: Reservation,
     borrower: Option<(ConnId, Loan)>,
-    /// The bytes that do not count against the lease.
+    /// The bytes that do not count against the reservation.
     lent_bytes: usize,
-    /// The bytes of the lease plus `lent_bytes`.
+    /// The bytes of the reservation plus `lent_bytes`.
     covered_bytes: usize,
 }
 

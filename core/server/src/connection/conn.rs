@@ -138,7 +138,7 @@ struct Written {
     position: u32,
 }
 
-/// See the module page.
+/// One client connection: its unparsed input, its pending replies and its unsent output.
 pub struct Connection {
     /// Its name.
     pub id: ConnId,

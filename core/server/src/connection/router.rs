@@ -174,7 +174,8 @@ pub struct ReplyRouter {
     buffers: Vec<Vec<u8>>,
     /// For those of them that await many bytes.
     large_buffers: Vec<Vec<u8>>,
-    /// Whether replies had used up what could be leased for them when the last turn ended.
+    /// Whether replies had exhausted the memory that could be reserved for them when the last turn
+    /// ended.
     full: bool,
     /// Whether a reply was refused for replies that clients do not take.
     pressed: Option<Urgency>,
@@ -187,7 +188,8 @@ pub struct ReplyRouter {
 }
 
 impl ReplyRouter {
-    /// The router of `core`, one of `cores`. Above what can be leased for send buffers, replies with values become errors.
+    /// The router of `core`, one of `cores`. When no more memory can be reserved for send buffers,
+    /// replies with values become errors.
     #[must_use]
     pub fn new(core: CoreId, cores: u16, budgets: &Budgets) -> Self {
         let awaited_max = (budgets.proposals.lease().bytes() / AWAITED_BYTES).max(AWAITED_MIN);

@@ -1,4 +1,5 @@
-//! What a core asks of the coordinators of its siblings. The notes of a turn travel as the body of one nudge.
+//! Requests from a core to the coordinators of its siblings. One turn's requests travel as the body
+//! of one nudge message.
 
 use std::collections::BTreeSet;
 

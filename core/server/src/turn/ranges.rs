@@ -1,4 +1,4 @@
-//! Follows the catalog: takes over new routes, and runs the requests again that old ones have misled.
+//! Adopts new routes from the catalog, and retries the requests that outdated routes misdirected.
 
 use pinion_cluster::coordinator::{Job, Position};
 use pinion_cluster::routing::route::{Owners, Routes};

@@ -1,4 +1,5 @@
-//! A core's side of the [`Board`]: it looks a few times a second, and answers in steps.
+//! A core's side of the [`Board`]. The core checks for requests a few times a second, and answers
+//! them incrementally.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The time-stamp counter of the simulator: virtual nanoseconds, and a little for every reading.
+//! The simulator's time-stamp counter: virtual nanoseconds, plus a small increment for each
+//! reading.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -17,8 +17,8 @@ pub fn greet(cluster: &mut Cluster, node: usize, handshake: &Handshake) -> Strin
         .into_owned()
 }
 
-/// M8: who names another cluster, no member, or the very node that it greets is refused, and the cluster serves on. The same card with
-/// the name of a member is welcome.
+/// M8: a peer is refused if it names another cluster, a non-member or the node that it greets, and
+/// the cluster keeps serving. The same handshake with the name of a member is accepted.
 #[test]
 fn strangers_are_refused_at_the_handshake() {
     let mut cluster = start(98, 1, 2);

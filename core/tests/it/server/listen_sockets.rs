@@ -1,4 +1,4 @@
-//! How clients come to the real server, and how they go.
+//! Tests of how clients connect to the real server and disconnect from it.
 
 #[path = "../../../protocol/src/tls/testing.rs"]
 pub mod testing;

@@ -147,7 +147,8 @@ fn strangers_are_not_let_into_a_cluster() {
 }
 
 /// M2, M5, M7, D1: a node that was alone gets two others while a client goes on; then the first one loses its directory, and its machine is taken
-/// for lost: another one has its place, and no key is missing. Who comes back without its directory founds nothing at the old address.
+/// for lost: another one has its place, and no key is missing. Who comes back without its directory
+/// bootstraps nothing at the old address.
 #[test]
 fn a_cluster_grows_and_outlives_its_first_node() {
     let Some(cpus) = cpus(1) else { return };

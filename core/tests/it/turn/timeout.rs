@@ -1,4 +1,4 @@
-//! Clients that are closed for what they do not do.
+//! Tests of the timeouts that close inactive clients.
 
 use pinion_config::Live;
 use pinion_mesh::publish::Published;

@@ -1,4 +1,4 @@
-//! ACL.
+//! The subcommands of ACL.
 
 use crate::action::{AclAsk, Action};
 use crate::table::{EMPTY, Spec};

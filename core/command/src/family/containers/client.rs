@@ -1,4 +1,4 @@
-//! CLIENT.
+//! The subcommands of CLIENT.
 
 use crate::action::{Action, ClientAsk, Local};
 use crate::family::connection;

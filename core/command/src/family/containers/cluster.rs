@@ -1,4 +1,4 @@
-//! CLUSTER.
+//! The subcommands of CLUSTER.
 
 use crate::action::{Action, ClusterAsk};
 use crate::table::{EMPTY, Spec};

@@ -1,4 +1,4 @@
-//! COMMAND.
+//! The subcommands of COMMAND.
 
 use crate::action::{Action, Local};
 use crate::table::{EMPTY, Spec};

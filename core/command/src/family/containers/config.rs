@@ -1,4 +1,4 @@
-//! CONFIG.
+//! The subcommands of CONFIG.
 
 use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::resp::Request;

@@ -1,4 +1,4 @@
-//! LATENCY.
+//! The subcommands of LATENCY.
 
 use crate::action::{Action, LatencyAsk, Local, Report};
 use crate::parse::few_names;

@@ -1,4 +1,4 @@
-//! MEMORY.
+//! The subcommands of MEMORY.
 
 use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::resp::{Request, parse_i64};

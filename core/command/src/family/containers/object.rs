@@ -1,4 +1,4 @@
-//! OBJECT.
+//! The subcommands of OBJECT.
 
 use pinion_protocol::resp::Request;
 use pinion_state::{Key, ObjectField, Read};

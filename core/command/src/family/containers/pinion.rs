@@ -1,4 +1,4 @@
-//! PINION.
+//! The subcommands of PINION.
 
 use pinion_protocol::resp::{Request, parse_i64};
 use pinion_state::operation::Operation;

@@ -1,4 +1,4 @@
-//! SLOWLOG.
+//! The subcommands of SLOWLOG.
 
 use pinion_protocol::resp::{Request, parse_i64};
 

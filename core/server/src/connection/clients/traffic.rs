@@ -16,7 +16,7 @@ pub struct Pause {
     pub writes_only: bool,
 }
 
-/// See the module page.
+/// The state of CLIENT PAUSE and MONITOR, which all cores share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// The last pause, which may be over.

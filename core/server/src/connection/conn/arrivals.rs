@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 /// Arrivals that are told apart behind a command that waits. Of more, the two that were closest count as the earlier one.
 const LATER_MAX: usize = 63;
 
-/// See the module page. Times are ticks; places are bytes from the beginning of what the connection holds.
+/// The arrival times of a connection's buffered input. Times are ticks, and positions are byte
+/// offsets from the start of that input.
 #[derive(Debug, Default)]
 pub struct Arrivals {
     ticks: u64,

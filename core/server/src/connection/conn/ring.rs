@@ -87,7 +87,7 @@ fn write(muted: bool, into: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) -> 
     failed
 }
 
-/// See the module page.
+/// The pending replies of a connection, in the order of its commands.
 #[derive(Default)]
 pub struct ReplyRing {
     /// What the next place is counted for.
@@ -354,7 +354,7 @@ impl ReplyRing {
         self.entries.iter().filter(|entry| entry.len == WAITING).map(|entry| entry.at)
     }
 
-    /// What must hold. See the module page.
+    /// Asserts the invariants of the ring, such as that its oldest entry is still unanswered.
     ///
     /// # Panics
     /// When it does not.

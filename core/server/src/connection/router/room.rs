@@ -39,7 +39,8 @@ fn bytes_of(conns: &Conns, gatherings: &Gatherings, conn: ConnId) -> usize {
 }
 
 impl ReplyRouter {
-    /// Leases what the replies of the moment need, and gives back what they do not. Call it at the end of a turn.
+    /// Reserves the memory that the current replies need, and releases the rest. Call it at the end
+    /// of a turn.
     pub fn follow_lease(&mut self) {
         let Self { send_buffers, conns, gatherings, .. } = self;
         let used = self.unsent_bytes + self.gathered_bytes;

@@ -1,4 +1,5 @@
-//! Grants leases on this node's filter to the guests of a core, and sends them its changes.
+//! Grants leases on this node's filter to the remote requesters of a core, and sends them its
+//! changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +12,11 @@ use pinion_state::CoreId;
 use super::GRANTED_MS;
 use crate::pubsub::Context;
 
-/// The lease of one guest. It outlasts a closed connection, whose other end may still be in use.
+/// The lease of one remote requester. It outlasts a closed connection, whose other end may still be
+/// in use.
 struct Grant {
     end: Mono,
-    /// The guest uses no older version.
+    /// The remote requester uses no older version.
     confirmed: u64,
 }
 

@@ -64,7 +64,8 @@ fn answers(node: SocketAddr, authority: &Authority, own: Option<&Issued>) -> boo
     stream.write_all(&hello).and_then(|()| stream.read_exact(&mut [0])).is_ok()
 }
 
-/// Sees why a tool is not told the members. It has little patience: a busy machine may need several tries.
+/// Asserts that a tool is refused the member list for the reason `why`. The tool's timeout is
+/// short, so a busy machine may need several tries.
 fn is_refused(node: SocketAddr, tls: Option<&NodeIdentity>, why: &str) {
     let refusal = || members(&[node], tls).expect_err("it does not belong").to_string();
     assert!((0..100).any(|_| refusal().contains(why)), "{}", refusal());
@@ -83,8 +84,9 @@ fn wrong_files_are_not_taken(nodes: &Nodes, client: &mut Client) {
     }
 }
 
-/// M8, O6: a cluster is founded, joined, asked and shrunk over TLS, with another authority half way, and beside clients that use up what
-/// there is for theirs. Nobody without a certificate of the nodes' authority is answered, and the log says why.
+/// M8, O6: a cluster is bootstrapped, joined, asked and shrunk over TLS, with another authority
+/// half way, and beside clients that use up what there is for theirs. Nobody without a certificate
+/// of the nodes' authority is answered, and the log says why.
 #[test]
 fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     let Some(cpus) = cpus(1) else { return };
