@@ -33,11 +33,12 @@
 //! ```
 //! use std::rc::Rc;
 //!
-//! use pinion_lsm::{Boundary, Cache, Cell, Engine, Get, Options, OwnedCell, Timestamp, Tree, TreeId};
+//! use pinion_lsm::{FlushPoint, Cache, Cell, Engine, Get, Options, OwnedCell, Timestamp, Tree, TreeId};
 //! use pinion_testkit::disk::{Faults, Pattern, SimDisk};
 //! use pinion_io::disk::{Disk, Driver, block_on};
 //! use pinion_io::task::Tasks;
-//! use pinion_wal::{LogIndex, Term, Ticks};
+//! use pinion_io::Ticks;
+//! use pinion_wal::{LogIndex, Term};
 //!
 //! /// Where time stands still, background work is never interrupted.
 //! struct Still;
@@ -60,8 +61,8 @@
 //!
 //! let mut driver = SimDisk::new(1, Faults::default());
 //! let (disk, mut tasks, engine) = start();
-//! let (tree, boundary) = block_on(&disk, &mut driver, Some(&mut tasks), engine.open_tree(TreeId(16)))?;
-//! assert_eq!(boundary, Boundary::default());
+//! let (tree, flush_point) = block_on(&disk, &mut driver, Some(&mut tasks), engine.open_tree(TreeId(16)))?;
+//! assert_eq!(flush_point, FlushPoint::default());
 //!
 //! // Entry 1 of a log puts a row. It is in memory, to be read at once.
 //! let (key, hash) = (b"key", Tree::hash(b"key"));
@@ -69,9 +70,9 @@
 //! assert!(matches!(tree.get(key, hash, Timestamp::MAX, |at, _| at), Get::Found(Timestamp(7))));
 //!
 //! // The flush of what is sealed runs in the background; the log is needed until it has ended.
-//! let boundary = Boundary { index: LogIndex(1), term: Term(1), ..Boundary::default() };
-//! tree.seal(boundary.clone());
-//! while tree.flushed() != boundary {
+//! let flush_point = FlushPoint { index: LogIndex(1), term: Term(1), ..FlushPoint::default() };
+//! tree.seal(flush_point.clone());
+//! while tree.flushed() != flush_point {
 //!     tasks.run_all();
 //!     Driver::drive(&mut driver, &disk);
 //! }
@@ -80,7 +81,7 @@
 //! driver.crash(Pattern::Nothing);
 //! let (disk, mut tasks, engine) = start();
 //! let (tree, found) = block_on(&disk, &mut driver, Some(&mut tasks), engine.open_tree(TreeId(16)))?;
-//! assert_eq!(found, boundary);
+//! assert_eq!(found, flush_point);
 //! let Get::OnDisk(probe) = tree.get(key, hash, Timestamp::MAX, |_, _| ()) else {
 //!     panic!("nothing is cached yet");
 //! };

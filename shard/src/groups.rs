@@ -75,7 +75,6 @@ use snapshots::Snapshots;
 pub use status::{FollowerStatus, ReplicaStatus};
 pub use time::NotReset;
 
-use pinion_io::planted;
 use pinion_lsm::Timestamp;
 use pinion_state::{BatchBuf, CoreId, Layout, Now, Prepared, Read, Replies, Reply, ReplyError, ReplyTo};
 use pinion_wal::{GroupId, Term};

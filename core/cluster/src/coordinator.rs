@@ -27,7 +27,7 @@ use std::rc::Rc;
 
 use batch::{Batch, Ended, Verdict};
 pub use once::Once;
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_metrics::counters::Counters;
 use pinion_runtime::ConnId;
 use pinion_state::limits::{LOCK_LEASE_MS, LOCK_LEASE_MS_MAX, TRANSACTION_PAUSE_MS};

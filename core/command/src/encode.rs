@@ -1,6 +1,5 @@
 //! Encodes the typed replies of groups in the client's protocol.
 
-use pinion_io::planted;
 use pinion_protocol::dump;
 use pinion_protocol::resp::{Encoder, Protocol};
 use pinion_state::part::{Part, parts};

@@ -52,7 +52,6 @@ use nodes::{parse_name, show_join};
 pub use notify::{EventClasses, NOTIFY_KEYSPACE_EVENTS, Notifications};
 use pinion_command::ReadMode;
 use pinion_io::collect::CollectTree as _;
-use pinion_io::planted;
 use pinion_metrics::logging;
 use pinion_protocol::handshake::Change;
 use pinion_protocol::text::excerpt;

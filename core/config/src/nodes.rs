@@ -2,7 +2,6 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use pinion_io::planted;
 use pinion_protocol::endpoint::{Endpoint, HostName};
 use pinion_protocol::handshake::{Change, member_id, show_sets};
 use pinion_protocol::tls::NodeFiles;

@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use pinion_io::disk::FileLock;
-use pinion_io::planted;
 use rustix::fs::{self, Mode, OFlags};
 use rustix::io::Errno;
 

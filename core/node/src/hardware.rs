@@ -28,12 +28,12 @@ pub fn resources() -> Resources {
 
 /// What INFO says about the process and its machine.
 pub(crate) fn facts(config_file: Option<&Path>) -> Facts {
-    let mut facts = Facts::default();
-    facts.executable = std::env::current_exe().unwrap_or_default();
-    facts.config_file = config_file.and_then(|path| std::path::absolute(path).ok()).unwrap_or_default();
-    facts.is_supervised = Supervisor::of_environment().is_present();
-    facts.machine_bytes = total_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default());
-    facts
+    Facts {
+        executable: std::env::current_exe().unwrap_or_default(),
+        config_file: config_file.and_then(|path| std::path::absolute(path).ok()).unwrap_or_default(),
+        is_supervised: Supervisor::of_environment().is_present(),
+        machine_bytes: total_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default()),
+    }
 }
 
 fn combine(cpus: &[usize], address_space_bytes: Option<u64>, read: cgroup::Read<'_>) -> Resources {

@@ -123,7 +123,7 @@ impl Context<'_> {
 
     const fn bus(&mut self) -> pubsub::Context<'_> {
         let Self { bus, connections, cluster, live, clock, owner, .. } = self;
-        pubsub::Context { bus, connections, cluster, live, clock, groups: *owner }
+        pubsub::Context { bus, connections, cluster, live, clock, groups: owner }
     }
 
     const fn sender(&mut self) -> Sender<'_> {

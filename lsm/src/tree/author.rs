@@ -25,7 +25,8 @@ impl Author<'_> {
         self.engine.take_tokens(class, bytes as u64, || self.slack()).await;
     }
 
-    /// Whether [tact](crate::write_pacing) is called for; then it has waited until a piece may be written.
+    /// Returns whether [write pacing](crate::write_pacing) applies. If it does, this first waits
+    /// until a piece may be written.
     pub async fn take_paced_turn(self) -> bool {
         let engine = self.engine;
         let turn = engine.member().write_pacing().take_turn(engine.timer.now(), engine.backlog());

@@ -7,8 +7,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_io::planted;
-
 use super::{Memtables, Tree, View};
 use crate::ids::Timestamp;
 use crate::version::Version;

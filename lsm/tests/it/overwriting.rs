@@ -37,10 +37,3 @@ fn compactions_keep_a_version_until_its_snapshot_is_dropped() {
     drop(snapshot);
     assert!(!has_first_version());
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn losing_the_version_of_a_reader_is_caught() {
-    let test = "overwriting::a_version_is_overwritten_only_while_no_view_exists";
-    let test = "overwriting::compactions_keep_a_version_until_its_snapshot_is_dropped";
-}

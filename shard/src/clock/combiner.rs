@@ -13,7 +13,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_state::CoreId;
 use pinion_state::limits::ASK_AGAIN_MS;
 

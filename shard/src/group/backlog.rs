@@ -1,6 +1,6 @@
 //! Lets requests wait while a leader is busy with committed entries, its own or those of its predecessor.
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_state::Replies;
 use pinion_state::limits::WAIT_MS_MAX;
 use pinion_wal::LogIndex;

@@ -1,6 +1,5 @@
 //! When a replica that was removed from its group may delete its rows.
 
-use pinion_io::planted;
 use pinion_wal::LogIndex;
 
 use super::Group;

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_state::catalog::Job;
 use pinion_state::catalog::settings::Kind;
 use pinion_state::{FIRST_DATA_GROUP, Replies};

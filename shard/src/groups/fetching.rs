@@ -1,6 +1,5 @@
 //! Fetches timestamps from the oracle of another node, and answers such requests.
 
-use pinion_io::planted;
 use pinion_state::{CLOCK_GROUP, CoreId, NodeId};
 
 use super::Groups;

@@ -2,7 +2,6 @@
 
 use std::rc::{Rc, Weak};
 
-use pinion_io::planted;
 use pinion_lsm::Timestamp;
 use pinion_state::operation::Operation;
 use pinion_state::operation::transaction::{Decoded, Fetch};

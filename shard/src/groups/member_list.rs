@@ -11,7 +11,6 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use pinion_io::planted;
 use pinion_state::members::{Level, Members};
 use pinion_state::{Configuration, FIRST_DATA_GROUP, ReplicaId};
 

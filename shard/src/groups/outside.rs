@@ -10,7 +10,6 @@
 //! A removed replica deletes its rows once all new voters have theirs and a log that is as long. It is then never
 //! needed as a leader, and becomes a [vacancy](super::vacancies).
 
-use pinion_io::planted;
 use pinion_state::limits::{ELECTION_TICKS, SEEK_TICKS};
 use pinion_state::{CATALOG_GROUP, FIRST_DATA_GROUP, NodeId, ReplicaId, Replies};
 use pinion_wal::{GroupId, LogIndex};

@@ -1,6 +1,5 @@
 //! Keeps the memtables and the log of a core within their budgets, and passes on requests to free space.
 
-use pinion_io::planted;
 use pinion_lsm::Engine;
 use pinion_state::limits::REPLY_CACHE_BYTES_MAX;
 use pinion_state::{Apply, FIRST_DATA_GROUP};

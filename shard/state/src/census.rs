@@ -36,7 +36,6 @@ use segments::{Count, SEGMENT_BYTES, Segments};
 use snapshot::Page;
 pub use snapshot::{Expired, Snapshot};
 
-use pinion_io::planted;
 use pinion_lsm::Timestamp;
 
 use crate::limits::{CENSUS_SAMPLE_SHIFT_MIN, CENSUS_SEGMENTS};

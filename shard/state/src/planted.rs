@@ -8,7 +8,7 @@ mod tests {
         for (bug, tests) in [
             (
                 "watch-ignored",
-                &["apply::tests::operations::exec_fails_exactly_when_a_watched_key_has_changed"],
+                &["apply::tests::operations::exec_fails_exactly_when_a_watched_key_has_changed"][..],
             ),
             (
                 "garbage-released-before-flush",

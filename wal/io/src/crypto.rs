@@ -6,7 +6,7 @@
 //! supplies both.
 //!
 //! ```
-//! use pinion_wal::crypto::{KeyRing, nonce};
+//! use pinion_io::crypto::{KeyRing, nonce};
 //!
 //! let ring = KeyRing::parse(&KeyRing::with_key([1; 32]).to_text())?;
 //! let key = ring.new_data_key([2; 32]).expect("the ring has a current key");

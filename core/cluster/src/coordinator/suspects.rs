@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_state::ReplyError;
 use pinion_state::operation::Encode as _;
 use pinion_state::operation::transaction::ListPins;

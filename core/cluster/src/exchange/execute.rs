@@ -87,8 +87,8 @@ impl<C: Collector> Context<'_, C> {
     }
 
     fn is_full_for_siblings(&mut self) -> bool {
-        (self.collector.responder().outgoing_bytes() >= REPLY_BYTES_MAX
-            || self.state.executor.foreign_scans >= SCANS_MAX)
+        self.collector.responder().outgoing_bytes() >= REPLY_BYTES_MAX
+            || self.state.executor.foreign_scans >= SCANS_MAX
     }
 
     /// Carries out requests of a sibling core as long as there is room for the replies; `items` are then those left.

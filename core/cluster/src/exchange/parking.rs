@@ -14,7 +14,7 @@ mod queues;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_state::operation::{Argument, Operation, OperationBuf};
 use pinion_state::part::{Part, parts};
 use pinion_state::{
@@ -388,7 +388,7 @@ impl<C: Collector> Context<'_, C> {
             (&mut outbound_buffers[usize::from(core.0)], self.collector.flights());
         for group in std::mem::take(&mut parked.stirred) {
             let Some((_, queues)) = parked.groups.get_mut(&group) else { continue };
-            let mut round = queues.begin_round();
+            let round = queues.begin_round();
             for requester in round {
                 let request = queues.get_mut(requester).expect("a round consists of requests");
                 let (operation, recipient) =

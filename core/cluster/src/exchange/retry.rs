@@ -18,7 +18,7 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_state::{Identity, Reply, Role};
 use pinion_wal::GroupId;
 use reads::{KeptReads, WithheldRead};

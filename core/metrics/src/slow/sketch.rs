@@ -12,7 +12,6 @@
 //! long arguments may be truncated earlier.
 
 use pinion_command::{CommandId, lookup};
-use pinion_io::planted;
 use pinion_protocol::resp::{Arguments, Limits, Next, Parser, Request};
 
 /// Bytes of a sketch, at most.

@@ -313,9 +313,3 @@ fn a_missing_disk_is_noticed_without_the_record_and_a_missing_data_directory_tak
     site.rename("a", "away");
     site.assert_refused(check(&site.path("data")), "needs the disk at $/a");
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn a_copy_that_takes_the_volumes_of_its_original_is_caught() {
-    let test = "volumes::tests::a_copy_that_follows_links_is_independent";
-}

@@ -2,8 +2,6 @@
 
 use std::io;
 
-use pinion_io::planted;
-
 /// The ring, or something it needs, is not to be had here.
 #[derive(Debug, thiserror::Error)]
 pub enum RingError {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use rustix::event::Timespec;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 

@@ -42,7 +42,7 @@ use pinion_cluster::waiter::SequenceNumber;
 pub use arrivals::Arrivals;
 use pinion_command::transaction::Transaction;
 use pinion_command::{Client, Label};
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_protocol::resp::{Parser, Protocol};
 use pinion_runtime::ConnId;
 use pinion_wal::GroupId;

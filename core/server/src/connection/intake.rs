@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_protocol::resp::{Arguments, Limits, Next, Request};
 use pinion_runtime::ConnId;
 use pinion_runtime::budget::memory_budget::Budgets;

@@ -18,7 +18,6 @@
 //! each reply to be as long as the connection's last one.
 
 use pinion_cluster::exchange::execute::{REPLY_BYTES_MAX, SCANS_MAX, is_scan};
-use pinion_io::planted;
 use pinion_state::Read;
 
 use crate::connection::conn::Connection;
@@ -111,12 +110,12 @@ impl Portion {
     /// Whether nothing more is taken in but long replies, when this was made.
     #[inline]
     pub fn is_full(&self, made: Made) -> bool {
-        (self.commands >= COMMANDS_MAX || made.short >= REPLY_BYTES_MAX)
+        self.commands >= COMMANDS_MAX || made.short >= REPLY_BYTES_MAX
     }
 
     /// Whether no more long replies are asked for, when this was made and so many bytes are awaited.
     #[inline]
     pub fn is_full_of_long(&self, made: Made, awaited_bytes: usize) -> bool {
-        (self.commands >= COMMANDS_MAX || made.long + awaited_bytes >= LONG_REPLY_BYTES_MAX)
+        self.commands >= COMMANDS_MAX || made.long + awaited_bytes >= LONG_REPLY_BYTES_MAX
     }
 }

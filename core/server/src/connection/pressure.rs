@@ -7,7 +7,7 @@
 //!
 //! The core learns only of completed sends. So the host decides whether a client has read since its last probe.
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_runtime::budget::memory_budget::{Pressure, Urgency};
 use pinion_runtime::{ConnId, Outbox};
 

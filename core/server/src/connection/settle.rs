@@ -1,7 +1,6 @@
 //! The last phase of a turn: sends replies, applies backpressure and closes finished connections.
 
 use pinion_config::ClientRules;
-use pinion_io::{Mono, planted};
 use pinion_runtime::{ConnId, Outbox};
 
 use super::Connections;

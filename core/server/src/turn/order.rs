@@ -82,7 +82,7 @@ pub(super) const fn is_private(action: &Action<'_>) -> bool {
 fn copies(command: CommandId) -> bool {
     let name = command.spec().name;
     let others = ["copy", "rename", "renamenx", "move", "sort", "bitop", "georadius", "georadiusbymember"];
-    (name.ends_with("store") || others.contains(&name))
+    name.ends_with("store") || others.contains(&name)
 }
 
 /// Whether [`Core::batch`] takes an action.

@@ -12,7 +12,6 @@
 use pinion_cluster::coordinator::Position;
 use pinion_command::transaction::BlockCommand;
 use pinion_command::{Action, CommandId, Databases, ScriptAsk, resolve};
-use pinion_io::planted;
 use pinion_protocol::resp::{OwnedRequest, Protocol, Request};
 use pinion_runtime::ConnId;
 use pinion_script::Caller;

@@ -225,7 +225,7 @@ fn a_split_does_not_make_a_replacement_ready_early() {
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_of_adoptions_are_caught() {
-    let tests: [(&str, fn()); 5] = [
+    let tests: [(&str, fn()); 4] = [
         ("logged-adoption-counts-as-copy", a_merge_promotes_only_replicas_that_hold_the_rows),
         ("voter-leaves-with-the-rows", voters_leave_only_when_a_majority_of_the_others_holds_the_rows),
         ("staged-without-own-rows", a_merge_waits_for_a_quorum_that_holds_both_ranges),

@@ -117,9 +117,8 @@ fn the_timeout_needs_feature_level_2_and_cannot_be_shorter_than_a_lease_allows()
 #[test]
 #[cfg(debug_assertions)]
 fn bugs_of_the_election_timeout_are_caught() {
-    for (bug, test) in
-        [("lease-follows-election-timeout", "a_leader_with_an_outdated_timeout_serves_no_old_value")]
-    {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::election_timeout::{test}")]);
-    }
+    pinion_io::planted::assert_caught(
+        "lease-follows-election-timeout",
+        &["nodes::election_timeout::a_leader_with_an_outdated_timeout_serves_no_old_value"],
+    );
 }

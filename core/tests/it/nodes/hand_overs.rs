@@ -195,7 +195,7 @@ fn a_flush_outlasts_a_series_of_slow_hand_overs() {
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_of_hand_overs_are_caught() {
-    let tests: [(&str, fn()); 7] = [
+    let tests: [(&str, fn()); 6] = [
         ("write-behind-the-fence", no_write_overtakes_a_displaced_one),
         ("flush-marks-left-behind", super::ranges::all_kinds_of_keys_survive_splits_merges_and_restarts),
         ("prepare-left-behind", a_prepared_transaction_is_resolved_before_its_key_moves),

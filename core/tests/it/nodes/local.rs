@@ -171,7 +171,8 @@ fn a_transaction_scans_rows_that_are_partly_on_disk() {
 #[cfg(debug_assertions)]
 #[test]
 fn planted_bugs_of_local_access_are_caught() {
-    for (bug, test) in [("local-read-without-lease", "a_deposed_leader_answers_no_local_read")] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::local::{test}")]);
-    }
+    pinion_io::planted::assert_caught(
+        "local-read-without-lease",
+        &["nodes::local::a_deposed_leader_answers_no_local_read"],
+    );
 }

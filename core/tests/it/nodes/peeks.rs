@@ -49,7 +49,8 @@ fn a_change_between_the_answers_of_two_groups_repeats_the_read() {
 #[cfg(debug_assertions)]
 #[test]
 fn bugs_of_reads_without_locks_are_caught() {
-    for (bug, test) in [("peek-passes-lock", "a_read_sees_a_transaction_that_is_not_resolved")] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::peeks::{test}")]);
-    }
+    pinion_io::planted::assert_caught(
+        "peek-passes-lock",
+        &["nodes::peeks::a_read_sees_a_transaction_that_is_not_resolved"],
+    );
 }

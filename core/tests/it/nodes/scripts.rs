@@ -418,9 +418,3 @@ fn replace_running_function(last_step: &str) {
     assert_eq!(lines(&mut cluster, slow, 1), ":9\r\n");
     assert_eq!(settled(&mut cluster, fast, "GET log"), "$9\r\noldnewnew\r\n");
 }
-
-#[cfg(debug_assertions)]
-#[test]
-fn a_call_of_replaced_code_is_caught() {
-    let test = "nodes::scripts::a_replaced_function_does_not_take_effect_after_its_successor";
-}

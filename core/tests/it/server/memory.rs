@@ -410,12 +410,6 @@ fn suspended_replies_hold_no_long_element() {
     }
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn an_element_in_a_suspended_reply_is_caught() {
-    let test = "server::memory::suspended_replies_hold_no_long_element";
-}
-
 #[test]
 fn memtables_and_caches_follow_maxmemory_and_writes_go_on() {
     const LIMIT_BYTES: u64 = 32 << 20;

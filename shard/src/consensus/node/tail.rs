@@ -13,7 +13,6 @@
 //!
 //! The sender reads evicted entries back from its log, and then answers the same pre-vote again.
 
-use pinion_io::planted;
 use pinion_state::limits::FRAME_ENTRIES_MAX;
 use pinion_wal::{LogIndex, Term};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};

@@ -9,7 +9,7 @@
 //! | a request on all keys that has not [stepped aside](super::whole_groups) stays, and so do those of its core | a scan cannot wait as a job, and would starve |
 //! | a member refuses each batch only once | its origin cannot take back a batch in doubt, which would starve |
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_state::members::Level;
 use pinion_state::part::Part;
 use pinion_state::{Batch, CoreId, Displaced, Read, Replies, Reply, ReplyError, ReplyTo};

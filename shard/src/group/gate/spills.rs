@@ -3,7 +3,7 @@
 //! Such a transaction *spills* element rows that no metadata row names before its commit. They look like
 //! garbage. Older rows of the same key are real garbage, so the gate records where the spilled rows begin.
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_lsm::Timestamp;
 use pinion_state::transaction::TransactionId;
 use pinion_state::{Key, ReplyError};

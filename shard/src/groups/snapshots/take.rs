@@ -97,7 +97,7 @@ fn snapshot_rate(env: &Env) -> Option<u64> {
 fn is_needed_for_quorum(group: &Group, env: &Env) -> bool {
     let mut others = group.configuration.others(group.node.replica());
     let is_voter_away = others.any(|voter| env.peers.unreachable.contains(&voter.node()));
-    (env.now.mono < env.peers.hurries_until || (group.node.is_voter() && is_voter_away))
+    env.now.mono < env.peers.hurries_until || (group.node.is_voter() && is_voter_away)
 }
 
 fn piece_bytes(env: &Env) -> u32 {

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
+use pinion_io::Mono;
 use pinion_io::task::{Class, Join};
-use pinion_io::{Mono, planted};
 use pinion_state::Replies;
 use pinion_state::members::Level;
 use pinion_wal::{GroupId, HardState, LogIndex, Position, RecoveredGroup, Term};

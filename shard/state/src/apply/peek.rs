@@ -1,6 +1,5 @@
 //! The leader's side of [reads without locks](crate::transaction::peek).
 
-use pinion_io::planted;
 use pinion_lsm::{Cell, Get, Timestamp};
 
 use super::{Apply, Prefetch, live};

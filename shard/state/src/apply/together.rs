@@ -2,7 +2,6 @@
 
 use std::ops::RangeInclusive;
 
-use pinion_io::planted;
 use pinion_lsm::{Cell, Get};
 
 use super::{Apply, Prefetch, live};

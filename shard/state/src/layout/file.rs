@@ -1,7 +1,6 @@
 //! Reading and replacing the file `NODE`: written beside it, synced, renamed over it, and the directory synced.
 
 use pinion_io::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
-use pinion_io::planted;
 
 use super::format::{BYTES_MAX, FormatError, decode_marked, encode_marked};
 use super::{Layout, Wanted};

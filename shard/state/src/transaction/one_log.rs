@@ -14,8 +14,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use pinion_io::planted;
-use pinion_lsm::Timestamp;
 use pinion_wal::GroupId;
 
 use super::{Answer, Link, LocalGroups, TransactionId};

@@ -1,6 +1,6 @@
 //! The time that counts toward `request-timeout`.
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 
 use crate::limits::WAIT_MS_MAX;
 

@@ -1,6 +1,5 @@
 //! Records the stage timestamps of flights from this core, its siblings and other nodes.
 
-use pinion_io::planted;
 use pinion_metrics::stages::{Stage, StageTiming};
 use pinion_state::{CoreId, Milestone};
 

@@ -2,7 +2,6 @@
 //!
 //! Only the identity of a later request can say so. The origin therefore sends a write without any effect.
 
-use pinion_io::planted;
 use pinion_state::{BatchBuilder, Command, List, Origin};
 use pinion_wal::GroupId;
 

@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_state::limits::DOUBT_MS_MAX;
 use pinion_state::transaction::postpone;
 use pinion_state::{BatchBuf, Identity, Reply, ReplyError, Role};

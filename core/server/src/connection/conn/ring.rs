@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 
 use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::{CommandId, Label};
-use pinion_io::planted;
 use pinion_metrics::slow::sketch;
 use pinion_protocol::resp::Request;
 

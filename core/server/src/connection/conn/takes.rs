@@ -7,7 +7,6 @@ use std::sync::LazyLock;
 
 use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::{Action, COUNT, CommandId, TABLE, TransactionAsk};
-use pinion_io::planted;
 use pinion_state::Command;
 
 use super::{ReplyRing, UNSENT_BYTES_MAX};

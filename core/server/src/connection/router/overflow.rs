@@ -12,7 +12,7 @@
 //! longer overflow. The exception is a read that a write of its pipeline follows. That write may have deleted the value.
 
 use pinion_cluster::waiter::SequenceNumber;
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_runtime::ConnId;
 use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
 use pinion_state::{Replies, Reply, ReplyTo};

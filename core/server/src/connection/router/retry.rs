@@ -1,7 +1,6 @@
 //! Drops the replies that a retry replaces or repeats.
 
 use pinion_cluster::exchange::parking::Returned;
-use pinion_io::planted;
 use pinion_runtime::ConnId;
 use pinion_state::{Displaced, Reply, ReplyError};
 

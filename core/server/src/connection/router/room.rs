@@ -10,7 +10,6 @@
 use std::sync::LazyLock;
 
 use pinion_command::{COUNT, CommandId, TABLE};
-use pinion_io::planted;
 use pinion_runtime::ConnId;
 use pinion_runtime::budget::memory_budget::{Budgets, Urgency};
 

@@ -12,7 +12,7 @@ use std::cell::OnceCell;
 use std::collections::VecDeque;
 
 use pinion_command::{CommandId, encode};
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_protocol::resp::Encoder;
 use pinion_runtime::ConnId;
 use pinion_runtime::budget::memory_budget::Urgency;

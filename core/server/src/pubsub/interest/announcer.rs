@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_protocol::bus::{Bit, Filter, Packet, Space};
 use pinion_protocol::resp::Request;
 use pinion_runtime::{ConnId, Outbox};

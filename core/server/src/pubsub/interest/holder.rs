@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_protocol::bus::{Filter, Item, Items, Packet, Probe};
 
 use super::HELD_MS;

@@ -441,9 +441,3 @@ fn reads_between_the_slices_of_a_write_find_the_old_versions() {
         assert_eq!(bulks(&replica.query(&read)), [b"v"; 2]);
     }
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn overwriting_between_slices_is_caught() {
-    let test = "apply::tests::operations::reads_between_the_slices_of_a_write_find_the_old_versions";
-}

@@ -11,8 +11,6 @@
 //! | it inherits only the rows of its own keys | it reads a key that it has not locked |
 //! | a session that logs nothing waits until its predecessors are applied | it shows a write that a crash undoes |
 
-use pinion_io::planted;
-
 use super::effects::PackedRows;
 use super::remote::position;
 use super::{Source, Tx};

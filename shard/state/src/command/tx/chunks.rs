@@ -7,7 +7,6 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::task::Poll;
 
-use pinion_io::planted;
 use pinion_io::task::yield_now;
 use pinion_lsm::{Cursor, Snapshot};
 

@@ -13,8 +13,6 @@
 
 use std::ops::Range;
 
-use pinion_io::planted;
-
 use super::{Done, Elements, Tx};
 use crate::Key;
 use crate::encoding::row::{HEAD_BYTES_MAX, Row, RowError};

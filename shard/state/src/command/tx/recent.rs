@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use pinion_io::planted;
 use rustc_hash::FxHashMap;
 
 use super::remote::position;

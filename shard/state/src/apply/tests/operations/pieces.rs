@@ -128,10 +128,3 @@ fn a_write_across_two_pieces_changes_both() {
         OwnedReply::Bulk(b"\0ab".into())
     );
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn bugs_with_pieces_are_caught() {
-    let test = "apply::tests::operations::pieces::many_long_reads_wait_for_memory";
-    let test = "apply::tests::operations::pieces::a_write_across_two_pieces_changes_both";
-}
