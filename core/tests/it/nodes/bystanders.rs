@@ -3,7 +3,7 @@
 use pinion_protocol::resp::reply::Value;
 use pinion_runtime::budget::memory_budget::Budgets;
 
-use super::order::{pipeline, send};
+use super::order::{pipeline, replies, send};
 use super::*;
 
 const REPLY_BUDGET_BYTES: u64 = 2 << 20;
@@ -60,6 +60,34 @@ fn a_worker_gets_every_job_beside_clients_that_stop_reading() {
         }
         assert!(unread_bytes(&cluster) as u64 <= 2 * REPLY_BUDGET_BYTES, "{order}");
         cluster.node(0).expect("it runs").check();
+    }
+}
+
+/// O11
+#[test]
+fn a_subscriber_gets_every_message_beside_clients_that_stop_reading() {
+    for bytes in [10, 50_000] {
+        let (mut cluster, subscriber) = small_server(seed(433));
+        let (publisher, message) = (cluster.connect(0, 1), "m".repeat(bytes));
+        pipeline(&mut cluster, publisher, &format!("SET page {}", "p".repeat(16_000)));
+        pipeline(&mut cluster, subscriber, "SUBSCRIBE news");
+        for number in 0..20 {
+            // Their short replies fill the memory to its last bytes.
+            for _ in 0..20 {
+                let client = cluster.connect(0, 0);
+                cluster.set_reading(client, false);
+                send(
+                    &mut cluster,
+                    client,
+                    &["GET page; ".repeat(20), "ECHO x; ".repeat(600), "PING".into()].concat(),
+                );
+            }
+            cluster.run_until(5, |_| false);
+            send(&mut cluster, publisher, &format!("PUBLISH news {message}"));
+            let received = replies(&mut cluster, subscriber, 1).remove(0);
+            let expected = ["message", "news", &message].map(|word| Value::Bulk(Some(word.into())));
+            assert!(received == Value::Array(expected.into()), "message {number} of {bytes} bytes");
+        }
     }
 }
 
