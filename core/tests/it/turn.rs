@@ -108,3 +108,8 @@ pub fn call(host: &mut Node, client: ClientId, line: &str, is_whole: impl Fn(&[u
     assert!(host.run_until(MILLIS, |host| is_whole(host.received(client))), "{line} was not answered");
     String::from_utf8(host.take_received(client)).expect("this reply is text")
 }
+
+/// Whether a reply to INFO has arrived with its last section.
+fn is_whole_info(reply: &[u8]) -> bool {
+    reply.ends_with(b"\r\n\r\n") && reply.windows(10).any(|part| part == b"# Keyspace")
+}

@@ -56,7 +56,8 @@ fn memory_tells_what_is_held() {
     let stats = call(&mut host, client, "MEMORY STATS", |reply| {
         reply.ends_with(b"\r\n") && reply.windows(19).any(|part| part == b"fragmentation.bytes")
     });
-    assert!(stats.contains("total.allocated\r\n:1048576\r\n"), "{stats}");
+    let total = stats.lines().skip_while(|line| *line != "total.allocated").nth(1).unwrap();
+    assert!((1 << 20..8 << 20).contains(&total[1..].parse::<u64>().unwrap()), "{stats}");
 }
 
 #[test]

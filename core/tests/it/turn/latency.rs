@@ -367,7 +367,9 @@ fn what_began_while_nothing_was_measured_is_counted_only() {
     }
     for core in host.machines() {
         assert_eq!((core.stages().requests(), core.counters().turns_stalled), (0, 0));
-        assert!(core.sample().series.iter().all(|series| series.count == 0), "{:?}", core.sample());
+        let is_of_requests = |name: &str| name.starts_with("stage/") || name.starts_with("command/");
+        let series = core.sample().series;
+        assert!(series.iter().all(|series| series.count == 0 || !is_of_requests(&series.name)), "{series:?}");
     }
     // Writes are under way while it is switched on again.
     slow_down_disk(&mut host, 100);

@@ -77,9 +77,10 @@ fn every_number_of_cores_gives_what_a_map_gives() {
             host.send(client, &sent);
             await_reply(&mut host, client, &expected);
         }
-        for core in host.machines() {
-            assert_eq!(core.in_flight(), 0, "everything was answered");
-        }
+        assert!(
+            host.run_until(1_000, |host| host.machines().all(|core| core.in_flight() == 0)),
+            "a request is unanswered"
+        );
     }
 }
 

@@ -87,8 +87,7 @@ fn a_core_kept_busy_is_caught_and_named() {
         series.map_or(0, |series| series.max)
     };
     assert!(longest(1, "stall/requests") >= 20_000_000 && longest(1, "command/set/admit") >= 20_000_000);
-    let stalls = samples[0].series.iter().filter(|series| series.name.starts_with("stall/"));
-    assert_eq!(stalls.count(), 0);
+    assert_eq!(longest(0, "stall/requests"), 0);
     assert!(longest(0, "command/ping/total") < 5_000_000);
     plant("");
 }

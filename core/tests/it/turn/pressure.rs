@@ -2,6 +2,8 @@
 
 use pinion_mesh::publish::Published;
 
+use pinion_protocol::resp::reply::Value;
+
 use super::*;
 
 /// O1: a client that does not read is not read from; when it reads again, every reply comes, in order.
@@ -240,7 +242,8 @@ fn names_and_quoted_options_are_short() {
     expect(&mut host, client, &request(&[b"EXPIRE", b"k", b"1", &long]), &refusal);
 }
 
-/// O1: without an overdraft, an array whose values exceed the budget is refused whole, from one group and from several.
+/// O1: without an overdraft, an array whose values exceed the budget is refused whole. One from several
+/// groups is the reply of a job, which may overflow.
 #[test]
 fn arrays_beyond_the_budget_are_refused_whole() {
     for (cores, groups) in [(1, 1), (2, 4)] {
@@ -252,8 +255,10 @@ fn arrays_beyond_the_budget_are_refused_whole() {
         for key in ["a", "b", "c", "d"] {
             expect(&mut host, client, &request(&[b"SET", key.as_bytes(), &value]), "+OK\r\n");
         }
-        let refused = call(&mut host, client, "MGET a b c d a b c d", |reply| reply.ends_with(b"\r\n"));
-        assert!(refused.starts_with("-TRYAGAIN"), "{}", &refused[..refused.len().min(80)]);
+        let is_complete = |reply: &[u8]| Value::parse(reply).is_ok_and(|value| value.is_some());
+        let reply = call(&mut host, client, "MGET a b c d a b c d", is_complete);
+        let expected = if groups == 1 { "-TRYAGAIN" } else { "*8\r\n" };
+        assert!(reply.starts_with(expected), "{groups} groups: {reply:.80}");
         let whole = call(&mut host, client, "MGET a none", |reply| {
             reply.len() > 100_000 && reply.ends_with(b"$-1\r\n")
         });
@@ -266,7 +271,7 @@ fn arrays_beyond_the_budget_are_refused_whole() {
 #[test]
 fn overload_is_answered_in_place_with_a_typed_error() {
     let mut host = plain_node(seed(13), 1, 1, World::default(), |settings| {
-        settings.budgets.proposals = Budget::fixed(4 << 20)
+        settings.budgets.proposals = Budget::fixed(2 << 20)
     });
     let clients: Vec<_> = (0..4).map(|_| connect_relaxed(&mut host, 0)).collect();
     slow_down_disk(&mut host, 400);
@@ -366,7 +371,7 @@ fn a_password_stands_before_every_command() {
 fn replies_to_a_broken_connection_are_dropped() {
     for seed in seed(19)..seed(19) + 20 {
         let mut host = plain_node(seed, 2, 4, World::default(), |_| {});
-        let client = host.connect(0);
+        let client = connect_relaxed(&mut host, 0);
         // The host takes its time to close what the client does not read.
         host.set_reading(client, false);
         host.send(client, &(0..200).flat_map(|key| words(&format!("INCR key:{key}"))).collect::<Vec<_>>());

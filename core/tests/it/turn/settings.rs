@@ -63,7 +63,7 @@ fn statistics_count_from_zero_after_a_reset() {
         );
     }
     expect(&mut host, clients[1], &words("CONFIG RESETSTAT"), "+OK\r\n");
-    let info = call(&mut host, clients[0], "INFO all", |reply| reply.ends_with(b"# Keyspace\r\n\r\n"));
+    let info = call(&mut host, clients[0], "INFO all", is_whole_info);
     let line = |start: &str| info.lines().find(|line| line.starts_with(start)).unwrap_or_default().to_owned();
     assert_eq!(line("total_connections_received:"), "total_connections_received:0");
     assert_eq!(line("connected_clients:"), "connected_clients:2");

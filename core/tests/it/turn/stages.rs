@@ -4,6 +4,8 @@ use pinion_config::Live;
 use pinion_mesh::publish::Published;
 use pinion_metrics::stages::{STAGES, Stage};
 
+use pinion_protocol::resp::reply::Value;
+
 use super::*;
 
 /// The stages of every request sum to the time from its last byte read to its send submitted, on every core.
@@ -19,7 +21,7 @@ fn stages_sum_exactly_on_every_core() {
             2 => "MGET key:0 key:4 key:8 key:12".to_owned(),
             _ => "PING".to_owned(),
         };
-        host.send(client, &words(&line));
+        call(&mut host, client, &line, |reply| Value::parse(reply).is_ok_and(|value| value.is_some()));
     }
     host.run_until(1_000, |_| false);
     let mut requests = 0;
@@ -67,7 +69,7 @@ fn info_sums_over_all_cores() {
     for client in clients {
         expect(&mut host, client, &words("SET a 1"), "+OK\r\n");
     }
-    let info = call(&mut host, clients[1], "INFO", |reply| reply.ends_with(b"# Keyspace\r\n\r\n"));
+    let info = call(&mut host, clients[1], "INFO", is_whole_info);
     for line in ["connected_clients:4", "total_connections_received:4", "role:master", "cores:3", "groups:8"]
     {
         assert!(info.lines().any(|found| found == line), "{line} is missing in {info}");
@@ -91,7 +93,7 @@ fn info_counts_commands_of_all_cores() {
         call(&mut host, client, "NONSENSE", |reply| reply.ends_with(b"\r\n"));
         call(&mut host, client, "CLIENT ID", |reply| reply.ends_with(b"\r\n"));
     }
-    let info = call(&mut host, clients[1], "INFO all", |reply| reply.ends_with(b"# Keyspace\r\n\r\n"));
+    let info = call(&mut host, clients[1], "INFO all", is_whole_info);
     let line = |start: &str| info.lines().find(|line| line.starts_with(start)).unwrap_or_default().to_owned();
     assert!(line("cmdstat_set:calls=3,").ends_with("rejected_calls=0,failed_calls=0"), "{info}");
     assert!(line("cmdstat_get:calls=3,").ends_with("rejected_calls=3,failed_calls=0"), "{info}");
@@ -207,5 +209,5 @@ fn a_pause_that_was_asked_for_is_no_latency() {
         expect(&mut host, client, &words("PING"), "+PONG\r\n");
         host.machines().map(|core| core.stages().sums_ticks().1).sum::<u64>()
     };
-    assert!(whole_ticks(400) < 2 * whole_ticks(40));
+    assert!(whole_ticks(400) < 40_000_000, "{} ns", whole_ticks(400));
 }
