@@ -16,7 +16,7 @@
 //! | [`http`] | connections, limits and authentication |
 //! | `browser` | recognizes the requests of web pages |
 //! | [`pool`] | the memory that the gateways of a node share |
-//! | [`memory`] | a host without a cluster, for tests |
+//! | `memory` | a host without a cluster, for tests; needs the feature `memory-host` |
 
 pub mod access;
 pub mod blobs;
@@ -27,6 +27,7 @@ pub mod dynamodb;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 pub mod http;
+#[cfg(feature = "memory-host")]
 pub mod memory;
 pub mod ordered;
 pub mod pool;
