@@ -86,7 +86,7 @@
 mod tests {
     use pinion_io::planted::assert_caught;
 
-    /// T1, T3, T4, T5, T6, T13, L1, S1, D1: each check fails under the bug that the table of promises names.
+    /// T1, T3, T4, T13, L1: each check fails under the bug that the table of promises names.
     #[test]
     fn bugs_within_one_group_are_caught() {
         for (bug, tests) in [
@@ -112,17 +112,11 @@ mod tests {
                     "clock::tests::threads_share_the_word",
                 ],
             ),
-            ("lease-without-end", &["cluster::tests::a_leader_that_stood_still_answers_nothing_old"]),
             (
                 "lease-after-a-transfer",
                 &["consensus::lease::tests::a_lease_ends_with_its_term_and_with_a_transfer"],
             ),
-            (
-                "tail-kept-behind-a-snapshot",
-                &["cluster::tests::a_tail_that_nobody_else_has_goes_with_a_snapshot"],
-            ),
             ("ceiling-ignored", &["clock::tests::nothing_is_issued_beyond_the_bound_on_the_time"]),
-            ("vote-after-restart", &["cluster::tests::who_has_restarted_helps_nobody_to_power"]),
             (
                 "left-over-timestamps-used",
                 &["clock::fetched::tests::a_range_serves_what_came_before_it_was_asked_for"],

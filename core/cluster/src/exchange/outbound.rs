@@ -394,7 +394,7 @@ mod tests {
                 other => panic!("{other:?} is no request"),
             })
             .collect();
-        assert_eq!(order, ["Proposed 1", "2", "Batch(1) 0"]);
+        assert_eq!(order, ["Proposed 1", "2", "Batch { position: 1 } 0"]);
         assert!(outbound_buffer.is_empty());
     }
 }

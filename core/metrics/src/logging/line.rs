@@ -151,4 +151,3 @@ impl fmt::Display for Rfc3339 {
         f.write_str(&DateTime::<Utc>::from(self.0).to_rfc3339_opts(SecondsFormat::Millis, true))
     }
 }
-

@@ -253,6 +253,24 @@ fn a_snapshot_that_counts_too_early_is_caught() {
     assert!(crash_taking(4, &[Pattern::Nothing]).is_err());
 }
 
+/// L1, D1
+#[cfg(debug_assertions)]
+#[test]
+fn bugs_that_only_directed_scenes_find_are_caught() {
+    pinion_io::planted::assert_caught(
+        "lease-without-end",
+        &["cluster::tests::a_leader_that_stood_still_answers_nothing_old"],
+    );
+    pinion_io::planted::assert_caught(
+        "tail-kept-behind-a-snapshot",
+        &["cluster::tests::a_tail_that_nobody_else_has_goes_with_a_snapshot"],
+    );
+    pinion_io::planted::assert_caught(
+        "vote-after-restart",
+        &["cluster::tests::who_has_restarted_helps_nobody_to_power"],
+    );
+}
+
 /// D1, T12: a leader that was cut off has entries that nobody else has, and gets a snapshot that ends before the last of them: they leave its
 /// log with it, though they lie behind.
 #[test]
