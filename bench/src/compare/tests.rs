@@ -19,6 +19,7 @@ fn options(flags: &str) -> Options {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn both_sides_run_in_turn_and_the_slower_one_is_told() {
     let order = Mutex::new(String::new());
     let answer = |name: char, pause: Duration| {
@@ -58,6 +59,7 @@ fn both_sides_run_in_turn_and_the_slower_one_is_told() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_side_that_answers_with_errors_is_not_measured() {
     let error = serve(
         |_| Act::line("+PONG"),
@@ -72,6 +74,7 @@ fn a_side_that_answers_with_errors_is_not_measured() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn sides_that_make_no_sense_are_refused() {
     let sound = "127.0.0.1:1 127.0.0.1:1 --busy";
     for (flags, expected) in [

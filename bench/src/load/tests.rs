@@ -125,6 +125,7 @@ fn a_warm_up_is_not_counted() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn ramps_and_steps_send_what_their_rates_add_up_to() {
     for (flags, expected) in [
         ("--rate 100 --rate-end 900 --pace ramp", 500_u64),
@@ -203,6 +204,7 @@ fn only_the_preload_relaxes_the_order_and_a_refusal_is_ignored() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn outputs_parse_back() {
     let dir = std::env::temp_dir().join(format!("pinion-bench-outputs-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("the temporary directory is writable");

@@ -86,6 +86,7 @@ fn three_masters_are_loaded_without_a_redirection() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_slot_that_moves_under_load_costs_no_request() {
     if !installed() {
         return;

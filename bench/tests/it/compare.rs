@@ -5,6 +5,7 @@ use std::process::Command;
 use super::redis::installed;
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn servers_are_started_measured_and_ended() {
     if !installed() {
         return;

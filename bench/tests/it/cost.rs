@@ -4,6 +4,7 @@ use super::redis::{Redis, installed};
 use super::{bench, figures};
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn both_clients_are_measured_for_the_same_work() {
     if !installed() {
         return;

@@ -6,6 +6,7 @@ use std::process::Command;
 use super::bench;
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_scoreboard_compares_two_binaries() {
     let program = Path::new(env!("CARGO_BIN_EXE_pinion-bench"));
     let pinion = program.with_file_name("pinion");
@@ -27,6 +28,7 @@ fn the_scoreboard_compares_two_binaries() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_rate_is_measured_and_drawn_by_cores() {
     let program = Path::new(env!("CARGO_BIN_EXE_pinion-bench"));
     let pinion = program.with_file_name("pinion");

@@ -106,6 +106,7 @@ fn a_missing_fence_is_caught() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_ring_keeps_order_and_loses_nothing_while_it_wraps() {
     loom::model(|| {
         let (mut producer, mut consumer) = ring::<u32>(2);

@@ -157,6 +157,7 @@ fn a_reply_beyond_the_limit_halts_the_script() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn memory_is_limited_and_garbage_is_collected_in_time() {
     let engine = Engine::default();
     for script in [

@@ -39,6 +39,7 @@ fn cpus(cores: usize) -> Option<String> {
 
 /// D1, M9: what was acknowledged survives kill -9 and stops, on any number of cores.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn acknowledged_writes_survive_kills_and_another_number_of_cores() {
     let scratch = Scratch::new("survive");
     let mut written = 0;

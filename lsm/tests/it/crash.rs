@@ -24,12 +24,14 @@ fn check(name: &str, stride: u64, seeds: u64, run: impl Fn(Workload, u64, u64) -
 /// D1, D4, D5, D8: after any crash, the tree opens at a flush point that was sealed, and holds
 /// exactly the rows up to it.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn every_crash_point_recovers() {
     check("every_crash_point_recovers", 13, 1, crash_points);
 }
 
 /// D2: after a failed operation nothing wrong is durable, and no answer is wrong.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn every_failing_operation_is_survived() {
     check("every_failing_operation_is_survived", 11, 1, failing_operations);
 }

@@ -274,6 +274,7 @@ fn a_loss_that_is_none_is_refused() {
 
 /// D4: a crash at any operation of an acceptance leaves the group lost, or accepted; it can be tried again.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn an_interrupted_acceptance_can_be_repeated() {
     let (image, load) = written(2 << 10);
     let mut gone = image.clone();

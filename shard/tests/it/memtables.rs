@@ -228,6 +228,7 @@ fn start_or_refuse(image: &Image, faults: Faults, budget_bytes: usize) -> Result
 
 /// D2: whatever operation of the disk fails during a start, the start ends: the server serves, or says why not.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_replay_ends_whatever_operation_fails() {
     let image = rows_to_replay();
     let budget_bytes = BUDGET_BYTES / 4;

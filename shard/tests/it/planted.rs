@@ -67,6 +67,7 @@ fn rehome_forgets_entries_is_caught() {
 
 /// T3, D1, L1, L2, M2, M4, M6: clusters find each bug within 200 seeds, which are clean without it.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn bugs_between_nodes_are_caught() {
     for bug in pinion_shard_testkit::cluster::PLANTED {
         plant(bug);

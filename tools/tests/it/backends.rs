@@ -125,6 +125,7 @@ fn doctor_names_the_fallback() {
 
 /// D1: acknowledged writes survive kills on a host without io_uring.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn torture_passes_without_io_uring() {
     let Some(server) = program("pinion") else { return };
     let dir = fresh_dir("no-io-uring");

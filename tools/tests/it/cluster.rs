@@ -24,6 +24,7 @@ fn write(site: &Site, node: usize, keys: &[String], value: &str) {
 /// L1: a leader that is cut off and stands still, while others are elected and write, answers nothing old when it goes on: it has not heard of
 /// them, and only its lease tells it.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_leader_that_stood_still_alone_answers_nothing_old() {
     let Some(program) = built::program("pinion") else { return };
     let network = match Network::make(3, 1) {
@@ -91,6 +92,7 @@ fn until_it_says(line: &str, part: &str) {
 
 /// What docs/getting-started.md has a newcomer do.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_demo_serves_the_tools_of_redis_and_outlives_a_node() {
     let Some(program) = built::program("pinion").filter(|_| oracle::installed()) else { return };
     let dir = oracle::fresh_dir("demo");

@@ -145,6 +145,7 @@ fn assert_values(client: &mut Client) {
 
 /// D9: no marker is in any file, and neither the server nor a tool goes on without the key.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn encrypted_store_shows_no_marker_and_opens_only_with_its_key() {
     let Some(store) = Store::new("encrypted") else { return };
     let (file, data, other) = (&*store.key_file, &*store.data, &*format!("{}-other", store.key_file));
@@ -186,6 +187,7 @@ fn encrypted_store_shows_no_marker_and_opens_only_with_its_key() {
 
 /// D9: a conversion removes the markers that a plain store has in every kind of file.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn plain_store_is_converted_and_its_key_rotates_online() {
     let Some(store) = Store::new("converted") else { return };
     let (server, mut client) = store.start(None).unwrap();

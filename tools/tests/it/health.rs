@@ -94,6 +94,7 @@ impl Scene {
 
 /// O10
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn lost_members_show_in_the_health_of_the_others() {
     let Some(mut scene) = Scene::new(3, 0) else { return };
     scene.start(&[]);
@@ -146,6 +147,7 @@ fn a_removal_warns_and_the_removed_node_is_not_ready() {
 
 /// O10
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_hung_or_full_disk_shows_in_the_health() {
     let Some(mut scene) = Scene::new(1, 2) else { return };
     let disk = match Disk::serve(Default::default()) {

@@ -148,6 +148,7 @@ fn missing_copies(port: u16) -> io::Result<bool> {
 
 /// D1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_stopped_node_with_the_only_copies_leaves_only_if_they_are_given_up() {
     let (Some(program), Some(tool)) = (built::program("pinion"), built::program("pinionctl")) else { return };
     let (dir, cpu) = (oracle::fresh_dir("object-removal"), pinion_runtime::pin::available()[0].to_string());

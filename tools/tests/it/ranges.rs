@@ -12,6 +12,7 @@ use crate::{built, oracle};
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn ranges_are_split_merged_and_drawn() {
     let Some(program) = built::program("pinion") else { return };
     let (dir, port) = (oracle::fresh_dir("ranges"), free_port().expect("a port is free"));

@@ -94,6 +94,7 @@ fn kill(running: Vec<Running>) {
 
 /// M8, O7: the runbook for a lost majority, from the confirmation to three nodes again.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_cluster_is_recovered_from_one_node_and_grows_back() {
     let Some(program) = built::program("pinion") else { return };
     let (dir, port) = (oracle::fresh_dir("recover"), 12_000 + (std::process::id() % 64) as u16 * 200 + 90);

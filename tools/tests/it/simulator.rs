@@ -27,6 +27,7 @@ fn acknowledged_writes_survive_whatever_a_seed_draws() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn seeds_that_broke_a_promise_keep_it() {
     for seed in broken::seeds("--single") {
         run_seed(seed).unwrap_or_else(|broken| panic!("{broken}"));
@@ -115,6 +116,7 @@ fn bugs_of_every_layer_are_caught() {
 /// Clusters of whole nodes find each bug between nodes within 200 seeds, which `pinion-sim` finds clean without it.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn whole_nodes_catch_bugs_between_them() {
     for bug in pinion_shard_testkit::cluster::PLANTED {
         pinion_io::planted::plant(bug);
@@ -127,6 +129,7 @@ fn whole_nodes_catch_bugs_between_them() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn two_checkers_accept_the_histories_of_clusters() {
     for seed in Seeds::new(4).iter() {
         nodes::run(&nodes::draw(seed)).unwrap_or_else(|broken| panic!("--cluster, seed {seed}: {broken}"));
@@ -166,6 +169,7 @@ fn assert_workload_catches(kind: Kind, bug: &str, anomalies: &[&str]) {
 
 /// Q1: on streams, and on both forms of the other collections.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn queues_neither_lose_nor_repeat_elements_under_faults() {
     let large = ["large_lists", "large_sets", "large_sorted_sets"].map(|name| (name, 1));
     assert_covers(Kind::Queues, &[&large[..], &[("done", 200), ("empty_pops", 20)]].concat());
@@ -182,6 +186,7 @@ fn lost_and_repeated_elements_are_caught() {
 
 /// T9, T11: no transaction is half applied, and no lock outlasts the faults.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn appends_are_strictly_serializable_under_faults() {
     assert_covers(Kind::Append, &[("done", 200), ("multi_key_writes", 50)]);
 }
@@ -201,6 +206,7 @@ fn a_transfer_that_ignores_its_watch_is_caught() {
 /// T9, T11: the simulator finds bugs in the commit protocol and in the locks of transactions across groups.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn transaction_bugs_are_caught() {
     for bug in [
         "read-passes-lock",
@@ -222,6 +228,7 @@ fn a_repeated_append_is_caught() {
 
 /// L3, L4
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn replica_reads_keep_the_promises_of_their_modes_under_faults() {
     let modes = ["replica_reads", "session_reads", "stale_reads"].map(|mode| (mode, 50));
     assert_covers(Kind::Reads, &[&modes[..], &[("old_values", 10)]].concat());
@@ -248,6 +255,7 @@ fn seeds_of_election_timeouts() -> impl Iterator<Item = u64> {
 
 /// L1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn leases_stay_safe_while_the_election_timeout_changes_under_faults() {
     let mut total = Counts::default();
     for seed in seeds_of_election_timeouts().take(2) {
@@ -276,6 +284,7 @@ fn seeds_of_ranges() -> impl Iterator<Item = u64> {
 
 /// S2, S7
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn ranges_change_beside_faults_and_transactions() {
     let mut total = Counts::default();
     for seed in seeds_of_ranges().take(3) {
@@ -323,6 +332,7 @@ fn two_owners_and_a_missing_timestamp_floor_are_caught() {
 /// Random seeds find the bugs that show only when features and lasting faults meet.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn mixed_seeds_catch_bugs_between_features() {
     for (bug, violation) in [
         ("logged-adoption-counts-as-copy", "only a minority holds the rows"),

@@ -11,6 +11,7 @@ use crate::{built, oracle};
 
 /// O1: connections that do nothing, read nothing or send a byte at a time cost others neither their answers nor memory.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_storm_of_connections_is_weathered() {
     let Some(program) = built::program("pinion") else { return };
     let dir = oracle::fresh_dir("storm");

@@ -135,6 +135,7 @@ fn old_rows() -> impl Iterator<Item = (String, String)> {
 
 /// M2, D1: one node becomes three, and the two new ones have everything.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn one_node_grows_to_three_under_load() {
     let Some(nodes) = Nodes::new(0, 1) else { return };
     nodes.under_load(nodes.start(0..1, &[]), 1..3, |running| {
@@ -148,6 +149,7 @@ fn one_node_grows_to_three_under_load() {
 
 /// M7, D1: another machine takes the place of a dead one, so that the next one may die.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_dead_node_is_replaced_under_load() {
     let Some(nodes) = Nodes::new(1, 3) else { return };
     nodes.under_load(nodes.start(0..3, &[]), 2..4, |running| {
@@ -169,6 +171,7 @@ fn a_dead_node_is_replaced_under_load() {
 
 /// M5, D1: a node whose directory was wiped joins anew at its old address.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_wiped_node_rejoins_under_load() {
     let Some(nodes) = Nodes::new(2, 3) else { return };
     nodes.under_load(nodes.start(0..3, &[]), 1..3, |running| {
@@ -185,6 +188,7 @@ fn a_wiped_node_rejoins_under_load() {
 
 /// M6, D1: a drained node leads nothing and is given nothing; when it resumes, a group can be handed to it.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_node_is_drained_under_load() {
     let Some(nodes) = Nodes::new(3, 3) else { return };
     nodes.under_load(nodes.start(0..3, &[]), 0..3, |_| {
@@ -209,6 +213,7 @@ fn a_node_is_drained_under_load() {
 
 /// D1: `pinionctl cluster restart` has each node restarted once. Its command leaves a file, which this test takes for the order.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn all_nodes_are_restarted_under_load() {
     let Some(nodes) = Nodes::new(4, 3) else { return };
     nodes.under_load(nodes.start(0..3, &[]), 0..3, |running| {
@@ -234,6 +239,7 @@ fn all_nodes_are_restarted_under_load() {
 
 /// O8, T10: the clients of node 0 run transfers, appends and queues, and every call succeeds.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn transactions_see_no_error_while_the_other_nodes_are_drained_restarted_and_killed() {
     let Some(nodes) = Nodes::new(6, 3) else { return };
     let mut running = nodes.start(0..3, &["--request-timeout", "14000"]);
@@ -271,6 +277,7 @@ fn transactions_see_no_error_while_the_other_nodes_are_drained_restarted_and_kil
 
 /// M2, D1: of four nodes three have each group. Replicas are added, promoted, removed and moved, also back to where they were.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn replicas_are_moved_under_load() {
     let Some(nodes) = Nodes::new(5, 4) else { return };
     nodes.under_load(nodes.start(0..4, &[]), 0..4, |_| {
@@ -303,6 +310,7 @@ fn replicas_are_moved_under_load() {
 
 /// The scheduler empties a decommissioned node while clients write.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_node_is_decommissioned_under_load() {
     let Some(nodes) = Nodes::new(9, 4) else { return };
     nodes.under_load(nodes.start(0..4, &["--zone", "east"]), 0..4, |_| {

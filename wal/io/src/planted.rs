@@ -51,12 +51,12 @@ pub fn plant(name: &str) {
 /// The test harness runs the same tests without the bug.
 ///
 /// # Panics
-/// If one of them passes, is ignored, or does not exist.
+/// If one of them passes or does not exist.
 #[cfg(debug_assertions)]
 pub fn assert_caught(bug: &str, tests: &[&str]) {
     for test in tests {
         let output = std::process::Command::new(std::env::current_exe().expect("a program knows its path"))
-            .args([test, "--exact"])
+            .args([test, "--exact", "--include-ignored"])
             .envs([("PINION_PLANTED", bug), ("RUST_BACKTRACE", "0")])
             .output()
             .expect("this program can be started");

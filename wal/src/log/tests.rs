@@ -714,6 +714,7 @@ fn others_overtake_a_late_flush() {
 /// Each planted bug is caught by the checks above, at seeds at which they find nothing without it.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn every_planted_bug_is_caught() {
     let crashes = |workload, steps, every| move || run(&Plan { every, ..plan(workload, 3, steps) });
     let failures = || fail_nth(&Plan { every: 1, ..plan(Workload::Append, 4, 60) }, false);

@@ -227,6 +227,7 @@ fn a_released_blob_stays_for_the_grace_period_and_for_an_older_snapshot() {
 
 /// D3: every copy is damaged, each in another chunk.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn damage_is_never_returned_and_is_repaired_with_or_without_a_read() {
     run(async {
         let world = World::new(6, 3).await;
@@ -340,6 +341,7 @@ fn a_stand_in_keeps_a_copy_only_from_dead_after_until_the_holder_returns() {
 
 /// D1: in each round, nodes join, restart and fail beside uploads, and one is destroyed.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn no_claimed_blob_is_lost_under_faults() {
     for seed in 0..8 {
         run(async {

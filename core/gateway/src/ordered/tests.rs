@@ -24,6 +24,7 @@ async fn count_routes(ordered: &Ordered) -> usize {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_keyspace_behaves_like_one_key_while_its_routes_split_and_merge() {
     for seed in 0..6 {
         run(async {

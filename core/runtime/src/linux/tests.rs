@@ -371,6 +371,7 @@ impl Machine for Farewell {
 
 /// O1: what a closed connection still owes is kept for a while only, if its client does not take it.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_closed_connection_whose_client_takes_nothing_is_cut() {
     with_machine(
         HostOptions::default(),
@@ -432,6 +433,7 @@ impl Machine for Suspicious {
 
 /// O5: a client that takes what it is sent slowly is never taken for one that takes nothing; one that does is broken off at once.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_slow_client_is_told_from_one_that_takes_nothing() {
     let broken = Arc::new(AtomicU64::new(0));
     let of_machine = broken.clone();

@@ -100,6 +100,7 @@ fn new_requests_wait_for_the_backlog_of_a_new_leader() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn requests_that_have_waited_longer_than_the_timeout_survive_a_failover() {
     let mut scene = Scene::new();
     scene.request_all();
@@ -110,6 +111,7 @@ fn requests_that_have_waited_longer_than_the_timeout_survive_a_failover() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn requests_wait_for_the_backlog_of_an_established_leader() {
     let mut scene = Scene::new();
     scene.request_all();

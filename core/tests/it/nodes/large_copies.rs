@@ -49,6 +49,7 @@ fn start_slowly(scene: &mut Scene, command: &str) -> ClusterClient {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn each_command_copies_every_row_within_a_group_and_across_groups() {
     for (command, reply, target) in [
         ("RENAME @1 @2, EXISTS @1", "+OK :0", "@2"),
@@ -301,6 +302,7 @@ fn standalone_scene() -> Scene {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_store_or_a_lone_removal_in_one_group_may_exceed_the_write_limit() {
     let mut scene = standalone_scene();
     scene.ask(

@@ -117,6 +117,7 @@ fn pops_beyond_the_reply_budget_lose_no_element() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_member_fetches_such_replies_from_the_next_leader() {
     for (command, clients) in POPS {
         let mut scene = Scene::new(3);
@@ -128,6 +129,7 @@ fn a_member_fetches_such_replies_from_the_next_leader() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn fetching_may_outlast_the_timeout_while_the_client_reads() {
     let mut scene = Scene::with(3, 4_000);
     scene.pop("LPOP $k", 1, true);
@@ -144,6 +146,7 @@ fn fetching_may_outlast_the_timeout_while_the_client_reads() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_member_stops_fetching_for_a_client_that_does_not_read() {
     let mut scene = Scene::with(3, 4_000);
     scene.pop("LPOP $k", 1, true);

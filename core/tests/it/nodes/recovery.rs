@@ -170,6 +170,7 @@ fn a_learner_of_the_system_groups_can_be_recovered() {
 
 /// D5: after a crash at any disk operation, the directory is unchanged, refused or recovered. A rerun loses nothing.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_recovery_can_be_interrupted_anywhere() {
     let (mut cluster, before) = lost_cluster(162);
     let (plan, mut refusals) = (plan_of(&before, &[]).expect("it belongs to a cluster"), 0);

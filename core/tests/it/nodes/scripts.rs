@@ -378,6 +378,7 @@ fn dependent_reads_take_linear_time() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_oldest_scripts_make_room_for_new_ones() {
     let mut cluster = start_alone(905, 1);
     let client = cluster.connect(0, 0);

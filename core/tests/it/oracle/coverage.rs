@@ -101,6 +101,7 @@ fn gaps(met: &Met) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn every_data_command_is_generated_or_has_a_reason() {
     let Some(redis) = Server::redis(&["--rdbcompression", "no"]) else { return };
     let mut redis = Connection::open(redis.address).expect("it answers");

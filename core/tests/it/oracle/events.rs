@@ -94,6 +94,7 @@ fn has_other_events(command: &Request) -> bool {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn random_writes_publish_the_events_of_the_reference_server() {
     let Some(redis) = Server::redis(&[]) else { return };
     let (seed, count) = (seeds::seed(1), seeds::size("PINION_ORACLE_COMMANDS", 4_000));

@@ -64,6 +64,7 @@ const SHOW_KEYS: &str = "local keys = redis.call('keys', '*') table.sort(keys)
     for i, key in ipairs(keys) do keys[i] = {key, redis.call('type', key), redis.pcall('get', key)} end return keys";
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn scripts_and_functions_reply_as_in_redis() {
     let Some(mut pair) = Pair::start() else { return };
     let scripts =

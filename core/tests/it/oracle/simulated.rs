@@ -116,11 +116,13 @@ fn compare(cores: u16, groups: u32) {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_node_of_one_core_and_group_answers_as_the_oracle() {
     compare(1, 1);
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_node_of_two_cores_answers_as_the_oracle() {
     compare(2, 6);
 }

@@ -74,6 +74,7 @@ fn put_items(address: SocketAddr, count: usize, value: &str) -> String {
 
 /// O1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_batch_of_items_with_many_tiny_maps_stays_within_the_memory() {
     const ITEMS: usize = 18;
     let scratch = Scratch::new("tiny-maps");
@@ -92,6 +93,7 @@ fn a_batch_of_items_with_many_tiny_maps_stays_within_the_memory() {
 
 /// O1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn unread_responses_make_a_gateway_refuse_large_reads() {
     let scratch = Scratch::new("unread-batches");
     let (server, address) = start(&scratch, "dynamodb");
@@ -145,6 +147,7 @@ fn a_request_that_a_core_refuses_does_not_fail_the_next() {
 
 /// O1: an eighth of the memory has room for 341 connections.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn connections_beyond_the_memory_replace_idle_ones() {
     let scratch = Scratch::new("idle-connections");
     let (server, address) = start(&scratch, "dynamodb");
@@ -180,6 +183,7 @@ fn a_refusal_says_that_the_connection_ends_if_it_leaves_the_body_unread() {
 
 /// O1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn stalled_downloads_do_not_keep_out_other_transfers() {
     let scratch = Scratch::new("stalled-downloads");
     let (server, address) = start(&scratch, "s3");

@@ -126,6 +126,7 @@ pub(super) fn check_largest_requests(server: &Server) {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_server_with_enough_memory_takes_a_transaction_of_100_000_values() {
     let Some(cpus) = cpus(2) else { return };
     let scratch = Scratch::new("limits-bulk");
@@ -136,6 +137,7 @@ fn a_server_with_enough_memory_takes_a_transaction_of_100_000_values() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_largest_requests_are_served_with_the_least_memory() {
     for cores in [1, 2] {
         on_smallest_server("largest", cores, check_largest_requests);
@@ -152,6 +154,7 @@ fn an_8_mib_value_is_stored_with_512_mib_on_two_cores() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn large_hashes_are_written_and_read_in_pipelines() {
     on_smallest_server("hashes", 2, |server| {
         check(server, &pairs("HSET large", REQUEST_BYTES), &[":"]);
@@ -173,6 +176,7 @@ fn a_request_may_have_a_million_arguments() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn input_beyond_each_limit_gets_a_final_error() {
     on_smallest_server("beyond", 2, |server| {
         // A command, the limit of its last argument, and the replies at the limit and beyond it.

@@ -135,6 +135,7 @@ pub(super) fn check_peak_of(server: &Server, memory_mib: u64, after: &str) {
 /// O1, O5: whatever clients do, the resident memory of the server stays within what it was given, and it serves or says to try again; so
 /// does that of the server that recovers after it was killed.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn resident_memory_stays_within_its_bound() {
     let scratch = Scratch::new("memory");
     let Some(cpus) = super::cpus(2) else { return };
@@ -195,6 +196,7 @@ fn write_much_in_few_bytes(server: &Server) {
 
 /// O1: what short commands write is bounded as well: while they are executed, and when they are replayed after a kill.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn short_commands_that_write_much_stay_within_the_bound() {
     let scratch = Scratch::new("amplified");
     let Some(cpus) = super::cpus(2) else { return };
@@ -211,6 +213,7 @@ fn short_commands_that_write_much_stay_within_the_bound() {
 
 /// O1: the bound holds whatever the number of groups that share the memory, for the same data, while it is written and after a start.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn many_groups_take_no_more_memory_than_one() {
     check_memory_of_groups(&["64"]);
 }
@@ -286,6 +289,7 @@ fn many_long_pipelines_are_served_without_an_error() {
 
 /// O1: each element row repeats its long key, so each command exceeds the write limit.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn commands_on_a_large_collection_stay_within_the_bound() {
     let scratch = Scratch::new("memory-steps");
     let Some(cpus) = super::cpus(1) else { return };
@@ -313,6 +317,7 @@ fn commands_on_a_large_collection_stay_within_the_bound() {
 
 /// O1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_longest_string_is_read_within_the_bound() {
     const BYTES: u64 = 512 << 20;
     let scratch = Scratch::new("memory-streamed");
@@ -335,6 +340,7 @@ fn the_longest_string_is_read_within_the_bound() {
 
 /// O1: each flush copies its longest row. Then the elements are read from the disk at the same time.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn long_values_in_many_groups_stay_within_the_bound() {
     let scratch = Scratch::new("memory-flushes");
     let Some(cpus) = super::cpus(1) else { return };
@@ -359,6 +365,7 @@ fn long_values_in_many_groups_stay_within_the_bound() {
 
 /// O1: the requests arrive in one turn, and each read copies the element before it knows the size of its reply.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn simultaneous_reads_of_a_long_element_stay_within_the_bound() {
     use rustix::process::{Pid, Signal, kill_process};
     const ELEMENT_BYTES: usize = 10 << 20;
@@ -385,6 +392,7 @@ fn simultaneous_reads_of_a_long_element_stay_within_the_bound() {
 
 /// O1: the replies take turns, so all are suspended after their first element.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn suspended_replies_hold_no_long_element() {
     const ELEMENT_BYTES: usize = 6 << 20;
     let scratch = Scratch::new("memory-suspended");
@@ -411,6 +419,7 @@ fn suspended_replies_hold_no_long_element() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn memtables_and_caches_follow_maxmemory_and_writes_go_on() {
     const LIMIT_BYTES: u64 = 32 << 20;
     let scratch = Scratch::new("maxmemory");

@@ -73,6 +73,7 @@ pub(super) fn eventually(mut is_so: impl FnMut() -> bool) {
 /// D1: three processes found a cluster; each answers for all keys; whichever is killed takes nothing with it, and finds what it missed
 /// when it comes back.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_cluster_loses_a_process_and_no_data() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("cluster", 0);
@@ -102,6 +103,7 @@ fn a_cluster_loses_a_process_and_no_data() {
 
 /// Who comes back alone lets clients in, tells them and its operator what is missing, and is not ready.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_member_without_a_majority_says_so() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("minority", 3);
@@ -150,6 +152,7 @@ fn strangers_are_not_let_into_a_cluster() {
 /// for lost: another one has its place, and no key is missing. Who comes back without its directory
 /// bootstraps nothing at the old address.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_cluster_grows_and_outlives_its_first_node() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("grows", 2);
@@ -204,6 +207,7 @@ fn a_cluster_grows_and_outlives_its_first_node() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn groups_are_founded_where_the_configuration_places_them() {
     let Some(cpus) = cpus(1) else { return };
     let mut nodes = Nodes::new("placed", 4);

@@ -157,6 +157,7 @@ fn run(load: impl Future<Output = ()>) {
 
 /// O1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn slow_readers_and_large_writers_together_stay_within_the_memory() {
     let scratch = Scratch::new("mixed-overload");
     let server = start_full(&scratch, &[]);
@@ -167,6 +168,7 @@ fn slow_readers_and_large_writers_together_stay_within_the_memory() {
 
 /// O1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn overloaded_gateways_and_cores_together_stay_within_the_memory() {
     let scratch = Scratch::new("mixed-gateway-overload");
     let server = start_full(&scratch, &["--s3-port", "0", "--grpc-port", "0"]);

@@ -85,6 +85,7 @@ fn change_ranges(server: &Server, request: &str) {
 
 /// D10
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn disks_are_added_to_an_existing_node() {
     let scratch = Scratch::new("volumes-added");
     let mut server = start(&scratch, &[], &[]);
@@ -126,6 +127,7 @@ fn disks_are_added_to_an_existing_node() {
 
 /// D10
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn links_that_a_move_has_separated_or_lost_cost_no_data() {
     let scratch = Scratch::new("volumes-moved");
     let [data, former, kept] = ["data", "former", "data/kept"].map(|name| scratch.path().join(name));

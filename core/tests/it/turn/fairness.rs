@@ -116,6 +116,7 @@ fn a_turn_carries_out_few_scans_of_bits() {
 
 /// O5: who asks for little does not wait for what others have asked for, here or on a sibling; and those come to their turn, too.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_short_request_does_not_wait_for_long_ones() {
     // On two cores the values are on one of them: once its clients are there, and once on the other.
     for (cores, at) in [(1, 0), (2, 0), (2, 1)] {

@@ -21,6 +21,7 @@ fn a_pipeline_reads_its_own_writes_and_not_its_later_ones() {
 
 /// However the stream is cut, the replies are the same.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_pipeline_may_be_cut_at_every_byte() {
     let commands = ["SET a 1", "GET a", "MGET a b c d e", "INCR b", "EXISTS a b c", "PING", "ECHO hello"];
     let mut pipeline = commands.map(words).concat();

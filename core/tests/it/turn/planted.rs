@@ -51,6 +51,7 @@ fn a_message_delivered_twice_is_caught() {
 
 /// M1, O6: each check of a whole node or server fails under the bug that the table of promises names.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn bugs_of_a_server_are_caught() {
     for (bug, test) in [
         ("level-of-a-silent-node", "nodes::levels::a_level_is_in_force_only_when_all_have_it"),

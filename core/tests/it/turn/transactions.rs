@@ -183,6 +183,7 @@ fn a_read_after_watch_never_returns_an_older_value() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_transaction_beyond_the_size_limit_executes_nothing() {
     let mut options = NodeOptions::small(2, 4, seed(601));
     options.world.receive_bytes_max = 1 << 20;

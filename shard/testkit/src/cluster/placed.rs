@@ -49,6 +49,7 @@ fn fall_asleep(cluster: &mut Cluster) -> Result<(), String> {
 
 /// D1, M2: replicas move away, leave no rows behind, and come back, while nodes crash at any step of that.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn replicas_move_away_and_back() -> Result<(), String> {
     for seed in (0..14).filter(|seed| replication_factor(*seed).is_some()) {
         let mut cluster = Cluster::found(seed, SIZE)?;

@@ -276,6 +276,7 @@ fn damage_of_the_leader_is_not_spread() {
 /// D3: a replica that the quorum needs acknowledges while it is repaired, and forgets nothing of that, nor its vote, at whatever
 /// moment it crashes. Its former tables stay until the new ones are durable.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_crash_in_the_midst_of_a_repair_forgets_nothing() {
     [Harm::OldTable, Harm::Manifest].into_iter().for_each(crash_everywhere);
 }

@@ -191,6 +191,7 @@ fn one_staged_transaction() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn two_staged_transactions() {
     assert_correct(Commit { has_plain_write: false, ..staged(rivals()) }, &[ONE_ROUND, SEES_FIRST]);
 }

@@ -234,6 +234,7 @@ fn a_split_whose_new_group_drops_a_voter() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_split_whose_new_group_merges_onto_other_nodes() {
     assert_correct(
         Cluster::new(split_and_merge_away()),

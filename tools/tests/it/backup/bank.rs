@@ -45,6 +45,7 @@ fn transfer(mut client: Client, teller: usize, acknowledged: &AtomicU64, stops: 
 
 /// B1
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_backup_under_transfers_and_splits_seeds_a_cluster_of_another_size() {
     let Some(place) = TestDirectory::new("backup-bank") else { return };
     let old = site(&place, "old", 3, 70);

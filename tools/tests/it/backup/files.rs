@@ -6,6 +6,7 @@ use super::*;
 use crate::migrate::fill;
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_chain_restores_all_types_with_users_and_scripts() {
     let Some(place) = TestDirectory::new("backup-chain") else { return };
     let mut node = place.start("data");
@@ -52,6 +53,7 @@ fn a_chain_restores_all_types_with_users_and_scripts() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn damage_is_refused_with_its_place_and_a_restore_resumes_after_the_repair() {
     let Some(place) = TestDirectory::new("backup-damage") else { return };
     let mut node = place.start("data");
@@ -111,6 +113,7 @@ fn a_failed_backup_releases_its_snapshot_and_is_resumed() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn an_archive_restores_each_of_its_times() {
     let Some(place) = TestDirectory::new("backup-archive") else { return };
     let mut node = place.start("data");

@@ -26,6 +26,7 @@ fn a_destination_refuses_another_cluster() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn an_archive_fails_over_and_avoids_an_empty_server_at_its_address() {
     let Some(place) = TestDirectory::new("backup-failover") else { return };
     let site = bank::site(&place, "cluster", 3, 75);
@@ -54,6 +55,7 @@ fn an_archive_fails_over_and_avoids_an_empty_server_at_its_address() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn an_archive_outlasts_a_rotation_and_a_lost_chain_and_exports_its_time() {
     let Some(place) = TestDirectory::new("backup-rotation") else { return };
     let mut node = place.start("data");
@@ -148,6 +150,7 @@ fn a_backup_after_a_rotation_needs_no_old_key() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn an_archive_leaves_a_node_that_answers_but_cannot_serve() {
     let Some(place) = TestDirectory::new("backup-removed") else { return };
     let site = bank::site(&place, "cluster", 3, 85);

@@ -74,6 +74,7 @@ fn serve(bucket: &Mutex<Bucket>, mut stream: &TcpStream) -> io::Result<()> {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn an_outage_of_the_bucket_is_outlasted_and_is_not_damage() {
     let Some(place) = TestDirectory::new("backup-outage") else { return };
     let (listener, bucket) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Bucket>>::default());

@@ -175,30 +175,35 @@ fn check_stores(kind: &str, node_count: usize, cores: usize) {
 
 /// B2: a single node answers as the release did, and completes a committed transaction.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn released_stores_keep_all_types_and_gateway_data() {
     check_stores("single", 1, 2);
 }
 
 /// B2: so does an encrypted node, which aborts an undecided transaction.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn released_encrypted_stores_open_whole() {
     check_stores("encrypted", 1, 1);
 }
 
 /// B2: so does each replica of a cluster whose ranges were split.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn released_split_clusters_open_whole() {
     check_stores("cluster", 3, 1);
 }
 
 /// B2: so does a node with several disks, which discards the steps of an unfinished copy.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn released_stores_on_several_disks_open_whole() {
     check_stores("disks", 1, 2);
 }
 
 /// B2: a node that is restored from the backups of a release answers as the release did.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn released_backups_restore_whole() {
     let Some(program) = built::program("pinion") else { return };
     for name in archives("single").chain(archives("encrypted")) {

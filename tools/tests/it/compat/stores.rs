@@ -131,6 +131,7 @@ fn released_single_node_stores_open_whole() {
 
 /// B2: so does each replica of a three-node cluster.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn released_cluster_stores_open_whole() {
     for release in RELEASES {
         check_store(&format!("{release}-cluster"), 3, 1);

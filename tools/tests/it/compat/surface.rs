@@ -240,6 +240,7 @@ impl Cluster {
 
 /// B4: the server keeps its commands, CONFIG parameters, admin routes, metrics and INFO fields.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn released_server_names_remain() {
     let Some(program) = built::program("pinion") else { return };
     let dir = oracle::fresh_dir("surface-server");
@@ -333,6 +334,7 @@ fn add_offline_outputs(fields: &mut JsonFields, dir: &Path) {
 
 /// B4: the JSON outputs of the tools, the server's log and PINION GROUPS keep their fields.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn released_json_fields_remain() {
     let (Some(program), Some(bench)) = (built::program("pinion"), built::program("pinion-bench")) else {
         return;

@@ -291,6 +291,7 @@ fn a_seed_replays_exactly() {
 /// To save time, each search starts at a seed that has found the bug before.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn random_seeds_find_the_planted_bugs() {
     for (bug, invariant, first) in [
         ("upload-only-to-holders", "progress", 2),

@@ -21,6 +21,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_new_encryption_key_replaces_every_file_and_changes_no_object() {
     run(async {
         let (world, large) = (World::new(40).await, content(5 * MIB));
@@ -70,6 +71,7 @@ fn a_new_encryption_key_replaces_every_file_and_changes_no_object() {
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn writes_during_a_pass_are_kept_and_leave_no_old_file() {
     for seed in 0..20 {
         run(async {

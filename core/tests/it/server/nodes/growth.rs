@@ -24,6 +24,7 @@ fn set_all(server: &Server, before: &str, after: &str) {
 /// M2, M5, D1: a server that began without a peer port grows to nine nodes, each of which names one member. The
 /// cluster survives two kills, and a node finds it again without the member that it named.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_single_server_grows_to_nine_nodes() {
     let Some(cpus) = cpus(1) else { return };
     let first = &addresses(20)[0];
@@ -86,6 +87,7 @@ fn eight_nodes_do_not_create_a_cluster_together() {
 /// cluster. It stops when they return.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the test handles files as an operator does")]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_second_cluster_stops_when_the_members_of_the_first_return() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("second", 22);
@@ -126,6 +128,7 @@ fn a_second_cluster_stops_when_the_members_of_the_first_return() {
 /// M8: a new node joins the second cluster before the members of the first return.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the test handles files as an operator does")]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_second_cluster_that_was_joined_stops_too() {
     let Some(cpus) = cpus(1) else { return };
     let first = &addresses(37)[0];

@@ -4,6 +4,7 @@ use super::super::limits::{cap_memory, check_largest_requests};
 use super::*;
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn the_largest_requests_are_served_through_any_node() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("largest", 23);

@@ -19,6 +19,7 @@ fn certify(scratch: &Scratch, authority: &Authority, name: &str) -> Vec<String> 
 }
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn named_nodes_bootstrap_join_and_redirect_with_certificates_for_their_name() {
     let Some(cpus) = cpus(1) else { return };
     let authority = Authority::new("nodes");

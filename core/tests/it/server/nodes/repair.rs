@@ -57,6 +57,7 @@ fn is_whole(server: &Server) -> bool {
 
 /// D3: a node that is started with a damaged table and a damaged manifest gets the rows of both groups from the others, and says so.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_node_with_damaged_rows_is_repaired() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("repaired", 8);
@@ -87,6 +88,7 @@ fn a_node_with_damaged_rows_is_repaired() {
 /// D3: a node whose log lost records serves its clients through the others, accepts no loss, and names the command that replaces it.
 /// This one was alone at first: only its rows say that it is not any more.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_node_with_a_damaged_log_says_how_it_is_replaced() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("amnesia", 7);
@@ -123,6 +125,7 @@ fn a_node_with_a_damaged_log_says_how_it_is_replaced() {
 
 /// Its users are current, so it keeps its lease on them.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_node_with_a_damaged_log_of_group_0_forwards_requests() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("catalog-amnesia", 26);

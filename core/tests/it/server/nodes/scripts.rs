@@ -5,6 +5,7 @@ use super::*;
 const RUNAWAY: &str = "redis.call('set', 'written', 1) while true do end";
 
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_runaway_script_leaves_its_node_serving_and_has_no_effect() {
     let Some(cpus) = cpus(1) else { return };
     let nodes = Nodes::new("runaway", 31);

@@ -88,6 +88,7 @@ fn wrong_files_are_not_taken(nodes: &Nodes, client: &mut Client) {
 /// half way, and beside clients that use up what there is for theirs. Nobody without a certificate
 /// of the nodes' authority is answered, and the log says why.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     let Some(cpus) = cpus(1) else { return };
     pinion_node::make_room_for(2 * SILENT_CLIENTS).expect("so many files may be open");

@@ -55,6 +55,7 @@ fn knows_key(server: &Server, id: &str) -> bool {
 
 /// O12
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_new_cluster_shares_its_users_and_follows_edits_of_its_files() {
     let Some(cpus) = cpus(1) else { return };
     let site = Site(Nodes::new("shared-users", 24), cpus);
@@ -102,6 +103,7 @@ fn a_new_cluster_shares_its_users_and_follows_edits_of_its_files() {
 
 /// O12
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_reload_applies_an_old_line_and_a_restart_with_an_old_file_grants_and_deletes_nothing() {
     const READER: &str = "user app on >secret ~* +@read\n";
     let Some(cpus) = cpus(1) else { return };

@@ -435,6 +435,7 @@ fn run_seed(seed: u64) -> Outcome {
 /// T12: the replies are those of the model and the digest is one, for 1, 2, 4 and 8 lanes, whatever the disk does and whenever
 /// the replica restarts.
 #[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
 fn any_lanes_give_the_replies_of_the_model_and_one_digest() {
     let seeds = Seeds::new(10);
     let outcomes: Vec<_> = seeds.iter().map(run_seed).collect();
