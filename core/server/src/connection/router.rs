@@ -12,6 +12,7 @@
 mod collect;
 mod displaced;
 mod feed;
+mod message_reserve;
 mod overflow;
 mod parked;
 mod record;
@@ -166,6 +167,7 @@ pub struct ReplyRouter {
     gathered_bytes: usize,
     send_buffers: Allowance,
     overflow: overflow::Overflow,
+    message_reserve: message_reserve::MessageReserve,
     /// Whether the reply that is being delivered is the result of a script.
     is_script_reply: bool,
     /// Connections whose reads were throttled in this turn.
@@ -225,6 +227,7 @@ impl ReplyRouter {
             gathered_bytes: 0,
             send_buffers: Allowance::new(budgets.send_buffers.lease()),
             overflow: overflow::Overflow::default(),
+            message_reserve: message_reserve::MessageReserve::default(),
             is_script_reply: false,
             throttled: Vec::new(),
             buffers: Vec::new(),
@@ -670,7 +673,7 @@ impl ReplyRouter {
 
     /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.
     pub fn push(&mut self, conn: ConnId, bytes: &[u8]) -> bool {
-        let admitted = self.admits(conn, bytes.len()) || self.overflow_push(conn, bytes.len());
+        let admitted = self.admits(conn, bytes.len()) || self.reserve_message(conn, bytes.len());
         if admitted && let Some(connection) = self.conns.get_mut(conn) {
             let out = if self.streamed.is_midway(conn) {
                 &mut connection.ring.withheld

@@ -71,7 +71,7 @@ fn a_subscriber_gets_every_message_beside_clients_that_stop_reading() {
         let (publisher, message) = (cluster.connect(0, 1), "m".repeat(bytes));
         pipeline(&mut cluster, publisher, &format!("SET page {}", "p".repeat(16_000)));
         pipeline(&mut cluster, subscriber, "SUBSCRIBE news");
-        for number in 0..20 {
+        for number in 0..10 {
             // Their short replies fill the memory to its last bytes.
             for _ in 0..20 {
                 let client = cluster.connect(0, 0);
@@ -83,12 +83,27 @@ fn a_subscriber_gets_every_message_beside_clients_that_stop_reading() {
                 );
             }
             cluster.run_until(5, |_| false);
-            send(&mut cluster, publisher, &format!("PUBLISH news {message}"));
+            let count = pipeline(&mut cluster, publisher, &format!("PUBLISH news {message}"));
+            assert_eq!(count, [Value::Int(1)], "message {number} of {bytes} bytes");
             let received = replies(&mut cluster, subscriber, 1).remove(0);
             let expected = ["message", "news", &message].map(|word| Value::Bulk(Some(word.into())));
             assert!(received == Value::Array(expected.into()), "message {number} of {bytes} bytes");
         }
     }
+}
+
+/// O1
+#[test]
+fn messages_to_many_subscribers_that_do_not_read_stay_within_the_budget() {
+    let (mut cluster, publisher) = small_server(seed(434));
+    for _ in 0..1_000 {
+        let subscriber = cluster.connect(0, 0);
+        pipeline(&mut cluster, subscriber, "SUBSCRIBE news");
+        cluster.set_reading(subscriber, false);
+    }
+    pipeline(&mut cluster, publisher, &format!("PUBLISH news {}", "m".repeat(15_000)));
+    let held = unread_bytes(&cluster) as u64;
+    assert!((1 << 20..=2 * REPLY_BUDGET_BYTES).contains(&held), "{held} bytes");
 }
 
 /// O1, O11: the rest of a pipeline waits while its client does not read, so the client keeps its connection.

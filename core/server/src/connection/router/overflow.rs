@@ -10,8 +10,6 @@
 //! The replies of jobs that only read may overflow too. Those with long replies pause as soon as their core overflows,
 //! so they seldom congest the node. If the overflow does not shrink for [`PAUSE_MS_MAX`], they go on and their replies no
 //! longer overflow. The exception is a read that a write of its pipeline follows. That write may have deleted the value.
-//!
-//! A message to a client that keeps up overflows too, until the node is congested. Short ones always do.
 
 use pinion_cluster::waiter::SequenceNumber;
 use pinion_io::Mono;
@@ -20,7 +18,6 @@ use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
 use pinion_state::{Replies, Reply, ReplyTo};
 
 use super::ReplyRouter;
-use crate::connection::conn::UNSENT_BYTES_CROWDED;
 
 const STEP_BYTES: usize = 1 << 20;
 const STEP_MS: u64 = 250;
@@ -49,7 +46,7 @@ pub(super) struct Overflow {
     pub step_bytes: usize,
     /// Whether a write has had to wait in this turn.
     has_paused: bool,
-    now: Mono,
+    pub now: Mono,
 }
 
 impl ReplyRouter {
@@ -103,19 +100,6 @@ impl ReplyRouter {
         let is_kept = self.overflow.is_for_job
             && (self.overflow.counted_bytes == 0 || self.must_reads_wait())
             || self.conns.get(conn).is_some_and(|connection| connection.has_write_after(place));
-        if is_kept {
-            self.add_overflow(bytes);
-        }
-        is_kept
-    }
-
-    /// Takes a message beyond the reservation, for a client that reads. Returns false if it must be refused.
-    #[cold]
-    pub(super) fn overflow_push(&mut self, conn: ConnId, bytes: usize) -> bool {
-        let is_kept = self.conns.get(conn).is_some_and(|connection| {
-            connection.reply_bytes() + bytes <= UNSENT_BYTES_CROWDED
-                || connection.unsent_bytes <= UNSENT_BYTES_CROWDED && !self.transit.is_congested(bytes)
-        });
         if is_kept {
             self.add_overflow(bytes);
         }
