@@ -49,7 +49,6 @@
 //! | `late-prepare-accepted` | a `Prepare` is logged although its locks have ended |
 //! | `commit-in-another-term` | a `Commit` is logged although its locks have ended |
 //! | `local-read-without-lease` | it ignores the lease |
-//! | `later-lock-passes`, `second-lock-passes` | a running session passes a lock without inheriting its rows, in a new group or in one that it has locked |
 //! | `lost-stage-means-aborted` | a coordinator runs jobs again that recovery has committed |
 //! | `staged-commit-aborted` | recovery aborts a parallel commit that was acknowledged |
 //! | `incomplete-stage-committed` | recovery commits although a secondary has not prepared |

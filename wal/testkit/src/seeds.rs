@@ -85,7 +85,10 @@ fn variable(name: &str) -> Option<u64> {
 fn print_replay_command(seed: u64) {
     // The test harness names each thread after its test.
     let thread = std::thread::current();
-    println!("replay: {SEED}={seed} cargo test --workspace {}", thread.name().unwrap_or_default());
+    println!(
+        "replay: {SEED}={seed} cargo test --workspace {} -- --include-ignored",
+        thread.name().unwrap_or_default()
+    );
 }
 
 #[cfg(test)]

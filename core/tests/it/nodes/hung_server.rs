@@ -161,9 +161,3 @@ fn writes_are_answered_in_time_and_apply_at_most_once() {
         assert_eq!(scene.cluster.take_received(plain), Some(Vec::new()));
     }
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn planted_bugs_are_caught() {
-    super::hand_overs::assert_caught(&[]);
-}

@@ -350,12 +350,6 @@ fn nodes_stop_polling_when_no_client_waits() {
 
 #[cfg(debug_assertions)]
 #[test]
-fn needless_waits_are_caught() {
-    super::hand_overs::assert_caught(&[]);
-}
-
-#[cfg(debug_assertions)]
-#[test]
 fn returning_users_are_caught() {
     for (bug, test) in [
         ("users-without-lease", "an_isolated_node_serves_no_data_after_a_revocation"),

@@ -57,7 +57,7 @@ fn memory_tells_what_is_held() {
         reply.ends_with(b"\r\n") && reply.windows(19).any(|part| part == b"fragmentation.bytes")
     });
     let total = stats.lines().skip_while(|line| *line != "total.allocated").nth(1).unwrap();
-    assert!((1 << 20..8 << 20).contains(&total[1..].parse::<u64>().unwrap()), "{stats}");
+    assert!((1 << 20..(1 << 20) + (64 << 10)).contains(&total[1..].parse::<u64>().unwrap()), "{stats}");
 }
 
 #[test]

@@ -359,7 +359,7 @@ fn what_began_while_nothing_was_measured_is_counted_only() {
     let shown = BTreeMap::from([("latency-tracking".to_owned(), "yes".to_owned())]);
     let live = Published::new(Live { shown, ..Live::default() });
     let mut host = plain_node(seed(59), 2, 4, World::default(), |settings| settings.live = live.clone());
-    let clients = [host.connect(0), host.connect(1)];
+    let clients = [connect_relaxed(&mut host, 0), host.connect(1)];
     expect(&mut host, clients[0], &words("CONFIG SET latency-tracking no"), "+OK\r\n");
     expect(&mut host, clients[0], &words("PINION STAGES RESET"), "+OK\r\n");
     for number in 0..20 {
@@ -377,7 +377,7 @@ fn what_began_while_nothing_was_measured_is_counted_only() {
     host.run_until(20, |_| false);
     expect(&mut host, clients[1], &words("CONFIG SET latency-tracking yes"), "+OK\r\n");
     slow_down_disk(&mut host, 0);
-    // The next request wakes the cores.
+    await_reply(&mut host, clients[0], &"+OK\r\n".repeat(20));
     host.send(clients[0], &words("GET k1"));
     host.send(clients[1], &words("GET k2"));
     assert!(host.run_until(MILLIS, |host| host.received(clients[0]).ends_with(b"w\r\n")));

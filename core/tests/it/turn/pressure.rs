@@ -270,11 +270,10 @@ fn arrays_beyond_the_budget_are_refused_whole() {
 /// O5: more writes than a group takes are answered with a typed, retryable error, each in its place.
 #[test]
 fn overload_is_answered_in_place_with_a_typed_error() {
-    let mut host = plain_node(seed(13), 1, 1, World::default(), |settings| {
-        settings.budgets.proposals = Budget::fixed(2 << 20)
-    });
+    let mut host = plain_node(seed(13), 1, 1, World::default(), |_| {});
     let clients: Vec<_> = (0..4).map(|_| connect_relaxed(&mut host, 0)).collect();
     slow_down_disk(&mut host, 400);
+    host.machine_mut(0).owner_mut().set_proposal_bytes_max(1 << 20);
     let value = vec![b'v'; 512 << 10];
     for &client in &clients {
         let set = request(&[b"SET", b"k", &value]);

@@ -3,7 +3,7 @@
 //! Each file in `tools/testdata/compat/surface` lists one kind of name. At a release, add the new names:
 //!
 //! ```text
-//! PINION_BLESS=release cargo test --workspace --test it compat::surface
+//! PINION_BLESS=release cargo test --workspace --test it compat::surface -- --include-ignored
 //! ```
 #![expect(clippy::disallowed_types, reason = "an HTTP client for the admin port")]
 
