@@ -161,6 +161,9 @@ tagged! {
         10 Announce { ticket: u64 },
         /// All these holders have it.
         11 Announced { ticket: u64 },
+        /// A batch that a sibling has received from a core of another node, on a connection that it accepted
+        /// at `since`.
+        12 Relay { ticket: u64, node: u64, core: u16, since: u64, queries: Items<'a> },
     }
 }
 

@@ -110,6 +110,8 @@ pub struct Bus {
     /// The batches whose results are incomplete, by ticket.
     pending: BTreeMap<u64, Pending>,
     last_ticket: u64,
+    /// For each core of another node, when the newest connection that has brought a batch was accepted.
+    newest_connections: BTreeMap<(u64, u16), Mono>,
     admission: Admission,
     backlog: Backlog,
     counts: Counts,
@@ -142,6 +144,7 @@ impl Bus {
             open: Batch::default(),
             pending: BTreeMap::new(),
             last_ticket: 0,
+            newest_connections: BTreeMap::new(),
             admission: Admission::default(),
             backlog: Backlog::default(),
             counts: Counts::default(),
@@ -320,6 +323,10 @@ impl Context<'_> {
         match (Packet::take(&mut bytes), from) {
             (Some(Packet::Ask { ticket, is_foreign, queries }), Sibling(core)) => {
                 self.answer_sibling(core, ticket, is_foreign, queries, outbox);
+            }
+            (Some(Packet::Relay { ticket, node, core, since, queries }), Sibling(sibling)) => {
+                let queries = self.unless_overtaken(((node, core), Mono(since)), queries);
+                self.answer_sibling(sibling, ticket, true, queries, outbox);
             }
             (Some(Packet::Ask { ticket, queries, .. }), Peer(RemoteRequester(remote_requester))) => {
                 self.relay(remote_requester, ticket, queries, outbox);

@@ -234,8 +234,13 @@ impl Context<'_> {
         queries: Items<'_>,
         outbox: &mut Outbox,
     ) {
+        let Some(connection) = self.links().and_then(|links| links.origin_of(remote_requester)) else {
+            return;
+        };
+        let queries = self.unless_overtaken(connection, queries);
         let ticket = if its_ticket == 0 { 0 } else { self.bus.next_ticket() };
-        let ask = Packet::Ask { ticket, is_foreign: true, queries };
+        let ((node, core), Mono(since)) = connection;
+        let ask = Packet::Relay { ticket, node, core, since, queries };
         let results = self.survey(queries, true);
         let siblings = self.ask_siblings(ask, queries.0.len(), !results.maps.is_empty(), outbox);
         if ticket == 0 {
@@ -243,6 +248,27 @@ impl Context<'_> {
         }
         let origin = Origin::RemoteRequester(remote_requester, its_ticket);
         self.collect((ticket, origin), (queries, results), (siblings, LinkSet::new()), outbox);
+    }
+
+    /// Drops the queries of a connection whose successor has already brought some. A peer reconnects to another
+    /// core when this node's usual one stalls, and the older messages would then follow the newer ones.
+    pub(super) fn unless_overtaken<'q>(
+        &mut self,
+        (from, since): ((u64, u16), Mono),
+        queries: Items<'q>,
+    ) -> Items<'q> {
+        let newest = &mut self.bus.newest_connections;
+        if !newest.contains_key(&from) {
+            let members = self.groups.cluster_members();
+            newest.retain(|(node, _), _| members.has(pinion_state::NodeId(*node)));
+        }
+        let newest = newest.entry(from).or_default();
+        *newest = since.max(*newest);
+        if since == *newest {
+            return queries;
+        }
+        self.connections.router.counters.pubsub_drops += 1;
+        Items(&[])
     }
 
     pub(super) fn answer_sibling(

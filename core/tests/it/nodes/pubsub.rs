@@ -60,6 +60,31 @@ fn messages_reach_every_core_in_order_and_are_counted_cluster_wide() {
     assert_eq!(counts, "*2\r\n$1\r\nc\r\n:5\r\n*1\r\n$1\r\nc\r\n");
 }
 
+/// After every second failed dial, the publisher's core turns to the first core of the other node.
+#[test]
+fn a_message_at_a_stalled_core_does_not_follow_later_ones() {
+    let mut overtaken = 0;
+    for cut_ms in (2_400..4_000).step_by(200) {
+        let mut cluster = start(719, 2, 4);
+        let publisher = cluster.connect(0, 1);
+        let subscribers = [0, 1].map(|core| cluster.connect(1, core));
+        subscribers.into_iter().for_each(|subscriber| drop(answer(&mut cluster, subscriber, "SUBSCRIBE c")));
+        say(&mut cluster, publisher, "PUBLISH c 1");
+        cluster.node_mut(1).expect("it runs").pause(1, 4_500);
+        say(&mut cluster, publisher, "PUBLISH c 2");
+        cluster.cut(0, 1, cut_ms);
+        cluster.run_until(4_200, |_| false);
+        send(&mut cluster, publisher, "PUBLISH c 3");
+        cluster.run_until(2_000, |_| false);
+        for subscriber in subscribers {
+            let received = heard(&mut cluster, subscriber, 0);
+            assert!(payloads(&received).is_sorted(), "after a cut of {cut_ms} ms: {received:?}");
+            overtaken += usize::from(payloads(&received) == ["1", "3"]);
+        }
+    }
+    assert!(overtaken > 0, "no message has overtaken the one at the stalled core");
+}
+
 #[test]
 fn unreachable_node_delays_one_publish_briefly() {
     let mut cluster = start(711, 1, 2);

@@ -112,8 +112,7 @@ struct Peer {
     /// What it said of itself last.
     handshake: Option<Handshake>,
     state: State,
-    /// Whether the core with the same number could not be reached: then the first one is tried, which is always there. The node may
-    /// have come back on fewer cores.
+    /// Whether the last dial has failed. The next one goes to the first core, because the node may now have fewer.
     missed: bool,
     /// What people were told of it last.
     told: String,
@@ -173,6 +172,7 @@ struct RemoteRequester {
     name: CoreId,
     /// The node and its core, once it has said so.
     from: Option<(u64, u16)>,
+    accepted_at: Mono,
     /// When it was last told that this core is there.
     answered_at: Mono,
     bus: BusUse,
@@ -612,6 +612,7 @@ impl Links {
             stream: Stream::new(conn, now),
             name,
             from: None,
+            accepted_at: now,
             answered_at: now,
             bus: BusUse::None,
             start: None,

@@ -4,6 +4,7 @@
 //! part of that queue, so log entries still find room. A node receives them only if its handshake
 //! has [`PROTOCOL_OF_BUS`], or on a connection on which it has sent one itself.
 
+use pinion_io::Mono;
 use pinion_protocol::handshake::PROTOCOL_OF_BUS;
 use pinion_protocol::packet::Kind;
 use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
@@ -78,6 +79,12 @@ impl Links {
         if !stream.is_over {
             stream.put_in_order(Kind::Bus, packet.len(), |out| out.extend_from_slice(packet));
         }
+    }
+
+    /// The node and the core of a remote requester, and when its connection was accepted.
+    pub fn origin_of(&self, name: CoreId) -> Option<((u64, u16), Mono)> {
+        let remote_requester = self.remote_requesters.iter().find(|it| it.name == name)?;
+        Some((remote_requester.from?, remote_requester.accepted_at))
     }
 
     /// Sets whether a remote requester receives the changed keys of this node.
