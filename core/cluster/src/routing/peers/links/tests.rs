@@ -146,6 +146,7 @@ fn a_member_speaks_in_its_own_name_only() {
             stream,
             name: remote_requester(CoreId(0), 1),
             from: Some((2, 0)),
+            accepted_at: Mono(0),
             answered_at: Mono(0),
         });
         let mut bytes = Vec::new();
@@ -172,6 +173,7 @@ fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
         stream,
         name: remote_requester(CoreId(0), 1),
         from: Some((2, 0)),
+        accepted_at: Mono(0),
         answered_at: Mono(0),
         start: None,
         bus: BusUse::None,
