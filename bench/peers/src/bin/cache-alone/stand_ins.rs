@@ -145,6 +145,8 @@ pub mod slab {
     pub struct Slab;
 
     impl Slab {
+        pub const fn set_heap_bytes(&self, _bytes: usize) {}
+
         pub fn new() -> Self {
             Self
         }
