@@ -170,7 +170,7 @@ impl<'a> Argument<'a> for Nothing<'a> {
 
 /// The encoded key of a metadata row or an element row.
 #[derive(Clone, Copy, Debug)]
-pub struct RowName<'a>(#[doc(hidden)] pub &'a [u8]);
+pub struct RowName<'a>(pub &'a [u8]);
 
 impl<'a> Argument<'a> for RowName<'a> {
     fn put(&self, out: &mut Vec<u8>) {
