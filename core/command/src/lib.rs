@@ -10,7 +10,7 @@
 //!            Action::Transaction                                  by the connection, which queues commands until EXEC
 //!            Action::Local                                        answered at once by `answer`
 //!            Action::Acl                                          from the users and their log
-//!            Action::Report                                       by whoever knows all cores
+//!            Action::Report                                       from the answers of all cores
 //!            Action::Clients                                      by all cores that have clients
 //!            Action::BlockingJob                                  on another thread, which may use files
 //! ```

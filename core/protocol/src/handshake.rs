@@ -21,7 +21,8 @@ pub const PROTOCOL: u32 = 8;
 pub const PROTOCOL_MIN: u32 = 3;
 /// The first that has [`Read::Copies`](pinion_state::Read::Copies).
 pub const PROTOCOL_OF_COPIES: u32 = 4;
-/// The first that has [`Handshake::placement`]. Who overlooked one would found its groups with other voters.
+/// The first that has [`Handshake::placement`]. A node that ignored a placement would bootstrap its
+/// groups with other voters.
 const PROTOCOL_OF_PLACEMENT: u32 = 5;
 /// The first in which a [packet](super::packet) may come in parts.
 pub const PROTOCOL_OF_PARTS: u32 = 6;

@@ -2,7 +2,7 @@
 //!
 //! A change of the list is a change of the catalog group's own [configuration](pinion_state::Configuration). When that is committed the other
 //! cores of the node read the new list, and all nodes do so as they apply it; from then on every leader proposes the
-//! [next step](pinion_state::Configuration::next) of its group until the members vote, and nobody else.
+//! [next step](pinion_state::Configuration::next) of its group until exactly the members vote.
 
 use std::sync::Arc;
 

@@ -40,7 +40,7 @@ pub struct Neighbours {
     pub addresses: Vec<SocketAddr>,
     /// The port on which this node accepts TLS clients. The handshake may announce another.
     pub tls_port: Option<u16>,
-    /// Who leads which group; the same on all cores of a node.
+    /// The leader of each group. All cores of a node share it.
     pub leaders: Arc<Leaders>,
     /// Bytes that all nodes together may leave untaken on the connections that a core makes to them.
     pub unsent_bytes_max: usize,

@@ -250,8 +250,8 @@ impl Context<'_> {
         self.collect((ticket, origin), (queries, results), (siblings, LinkSet::new()), outbox);
     }
 
-    /// Drops the queries of a connection whose successor has already brought some. A peer reconnects to another
-    /// core when this node's usual one stalls, and the older messages would then follow the newer ones.
+    /// Drops the queries of a connection whose successor has already brought some. After a failed dial, a peer
+    /// may connect to another core. The messages that a stalled core still holds would then follow newer ones.
     pub(super) fn unless_overtaken<'q>(
         &mut self,
         (from, since): ((u64, u16), Mono),

@@ -5,7 +5,7 @@ use pinion_protocol::packet::{Kind, put};
 
 use super::*;
 
-/// What a node answers to somebody who says `handshake` of itself.
+/// A node's answer to a peer that sends `handshake`.
 pub fn greet(cluster: &mut Cluster, node: usize, handshake: &Handshake) -> String {
     let mut hello = Vec::new();
     put(&mut hello, Kind::Hello, |out| out.extend(handshake.to_bytes()));

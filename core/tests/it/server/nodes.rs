@@ -101,7 +101,7 @@ fn a_cluster_loses_a_process_and_no_data() {
     }
 }
 
-/// Who comes back alone lets clients in, tells them and its operator what is missing, and is not ready.
+/// A member that returns alone lets clients in, tells them and its operator what is missing, and is not ready.
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_member_without_a_majority_says_so() {
@@ -149,7 +149,7 @@ fn strangers_are_not_let_into_a_cluster() {
 }
 
 /// M2, M5, M7, D1: a node that was alone gets two others while a client goes on; then the first one loses its directory, and its machine is taken
-/// for lost: another one has its place, and no key is missing. Who comes back without its directory
+/// for lost: another one has its place, and no key is missing. A node that returns without its directory
 /// bootstraps nothing at the old address.
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]

@@ -112,7 +112,7 @@ struct Peer {
     /// What it said of itself last.
     handshake: Option<Handshake>,
     state: State,
-    /// Whether the last dial has failed. The next one goes to the first core, because the node may now have fewer.
+    /// Whether the next dial goes to the first core, because the node may now have fewer. Each failed dial flips it.
     missed: bool,
     /// What people were told of it last.
     told: String,

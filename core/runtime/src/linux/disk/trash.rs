@@ -3,7 +3,7 @@
 //! A file system mounted with `discard` trims freed blocks at once, and log writes wait for that:
 //! 20 ms for a 32 MiB table on a virtual disk, but 0.15 ms for a piece. So a file is held open
 //! while it is unlinked, and then truncated step by step, as by RocksDB's delete scheduler. By then
-//! nobody can read it. If the process exits, the kernel frees the rest. This needs a thread,
+//! no reader has it. If the process exits, the kernel frees the rest. This needs a thread,
 //! because the ring can truncate only since Linux 6.9.
 //!
 //! The kernel truncates a removed file in the same way, before the directory is synced. So a power

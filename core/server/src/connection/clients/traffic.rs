@@ -1,7 +1,7 @@
 //! What one client has decided for the commands of all: CLIENT PAUSE, MONITOR.
 //!
-//! All cores share one value ([`pinion_mesh::publish`]). Who changes it asks every core to heed it before it answers, so that a core
-//! that sleeps wakes up, and what is sent after the answer is judged by the new value everywhere.
+//! All cores share one value ([`pinion_mesh::publish`]). A core that changes it asks every core to
+//! apply it, and only then replies. So idle cores wake up, and the new value applies to all later commands.
 
 use std::collections::BTreeMap;
 

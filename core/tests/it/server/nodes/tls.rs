@@ -85,8 +85,8 @@ fn wrong_files_are_not_taken(nodes: &Nodes, client: &mut Client) {
 }
 
 /// M8, O6: a cluster is bootstrapped, joined, asked and shrunk over TLS, with another authority
-/// half way, and beside clients that use up what there is for theirs. Nobody without a certificate
-/// of the nodes' authority is answered, and the log says why.
+/// half way, and beside clients that use up what there is for theirs. A peer without a certificate
+/// of the nodes' authority gets no answer, and the log says why.
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]
 fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
