@@ -5,8 +5,7 @@
 //! server cannot hide its stalls.
 //!
 //! Figures are meaningful only as ratios of 2 programs, measured side by side in one run on an idle
-//! machine. The workspace `bench/peers` does that, and this crate holds the code that both sides
-//! share.
+//! machine. [`compare`] does that for any 2 servers, and [`peers`] for a fixed table of workloads.
 //!
 //! The server does not link this crate, so it uses clocks, sockets and threads directly.
 

@@ -2,7 +2,9 @@
 //!
 //! A [`Suite`] is a set of servers with their data, and each [`Row`] is one load on a suite. The
 //! servers take turns under that load. The table shows Pinion beside the best peer of each row.
-//! The rows of the [`scoreboard`] also get a [`summary`] by family.
+//! The rows of the [`scoreboard`] also get a [`summary`] by family. Those in [`ranges`] and
+//! [`variants`] compare Pinion with itself, and those in [`engines`] compare its components with
+//! other libraries.
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -10,13 +12,16 @@
 )]
 
 mod cores;
+mod engines;
 mod programs;
+mod ranges;
 mod rows;
 mod scoreboard;
 mod side;
 mod suites;
 mod summary;
 mod table;
+mod variants;
 
 use std::ops::RangeFrom;
 use std::path::{Path, PathBuf};
@@ -37,7 +42,7 @@ use table::Outcome;
 #[group(skip)]
 #[command(after_help = rows::help())]
 pub struct Options {
-    /// Suites or single rows to measure. The default is all of them
+    /// Suites or single rows to measure. The default is all but `cores` and the suites of other libraries
     rows: Vec<String>,
     /// Number of runs of each server per row
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
@@ -98,7 +103,11 @@ impl Options {
         if !(seconds > 0.0 && seconds <= 3600.0) {
             return Err("--seconds must be above 0 and at most 3600".to_owned());
         }
+        let is_fixed = matches!(suite, Suite::Standalone(_) | Suite::Engines(_));
         let flag = match suite {
+            _ if is_fixed && self.defaults => "--defaults",
+            _ if is_fixed && self.three_nodes => "--three-nodes",
+            _ if is_fixed && self.against.is_some() => "--against",
             Suite::Kvrocks | Suite::Etcd | Suite::Growth | Suite::Groups | Suite::Replicated
                 if self.defaults =>
             {
@@ -141,7 +150,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let (mut outcomes, mut failures) = (Vec::new(), Vec::new());
     // The fills use seed 1.
     let mut seeds = 2..;
-    for rows in rows.chunk_by(|a, b| a.suite == b.suite && !a.suite.is_scoreboard()) {
+    for rows in rows.chunk_by(|a, b| a.suite == b.suite && !a.suite.is_scoreboard() && a.start.is_none()) {
         let sides = suites::start(options, &programs, rows);
         for row in rows {
             let sides = sides.as_ref().map_err(String::clone);
@@ -163,6 +172,16 @@ pub fn run(options: &Options) -> Result<(), String> {
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
 }
 
+/// The arguments of this command that compare storage engines on about `keys` rows. They select all
+/// those suites, unless `given` names some rows.
+pub(crate) fn storage_arguments(keys: u64, given: &[String]) -> Vec<String> {
+    let mut arguments = vec![format!("--keys={}", keys.next_multiple_of(ELEMENTS))];
+    if !given.iter().any(|word| rows::select(std::slice::from_ref(word)).is_ok()) {
+        arguments.extend(engines::STORAGE_SUITES.map(str::to_owned));
+    }
+    [&arguments, given].concat()
+}
+
 fn measure_cores(options: &Options) -> Result<(), String> {
     if options.rows.len() > 1 || options.defaults || options.three_nodes || options.against.is_some() {
         let name = cores::NAME;
@@ -176,7 +195,7 @@ fn measure_cores(options: &Options) -> Result<(), String> {
     write_chart(&options.svg, &cores::run(options, &programs.pinion)?)
 }
 
-/// Runs a row on the sides in turn. Returns one outcome per figure.
+/// Runs a row on the sides in turn. Returns one outcome per figure, for the row and for its sequel.
 fn measure(
     options: &Options,
     sides: &[Side],
@@ -185,10 +204,12 @@ fn measure(
 ) -> Result<Vec<Outcome>, String> {
     let mut turns: Vec<_> = sides.iter().map(|side| (&side.name, side, row)).collect();
     if let ([side], Some(baseline)) = (sides, &row.baseline) {
+        turns.extend(row.sequel.as_deref().map(|sequel| (&side.name, side, sequel)));
         turns.push((&baseline.title, side, baseline));
     }
     // The scoreboard saves this wait if all servers are suspended, because it has so many short runs.
-    let waits_for_disks = !options.busy && (options.three_nodes || !row.suite.is_scoreboard());
+    let waits_for_disks =
+        !options.busy && row.sequel.is_none() && (options.three_nodes || !row.suite.is_scoreboard());
     let seconds = options.seconds(row.suite) * row.times();
     let mut runs: Vec<_> = turns.iter().map(|&(name, ..)| (name.clone(), Vec::new())).collect();
     for _ in 0..options.pairs {
@@ -200,7 +221,14 @@ fn measure(
             runs.push(side.measure(row, seconds, seed).map_err(|e| format!("{name}: {e}"))?);
         }
     }
-    Ok(row.figures.iter().map(|&figure| Outcome::new(row, figure, runs.clone())).collect())
+    let measured: Vec<&Row> = std::iter::once(row).chain(row.sequel.as_deref()).collect();
+    let peers = runs.split_off(measured.len());
+    let mut outcomes = Vec::new();
+    for (row, own) in measured.into_iter().zip(runs) {
+        let sides = [&[own], &peers[..]].concat();
+        outcomes.extend(row.figures.iter().map(|&figure| Outcome::new(row, figure, sides.clone())));
+    }
+    Ok(outcomes)
 }
 
 /// Prints the summary of the scoreboard, and writes the chart.
@@ -222,4 +250,16 @@ fn write_chart(svg: &Path, chart: &str) -> Result<(), String> {
     std::fs::write(svg, chart).map_err(failed)?;
     say(format_args!("\nchart: {}", svg.display()));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_storage_comparison_runs_all_its_suites_unless_rows_are_named() {
+        let arguments = |keys, given: [&str; 2]| storage_arguments(keys, &given.map(str::to_owned)).join(" ");
+        assert_eq!(arguments(1_500, ["--pairs", "7"]), "--keys=2000 rocksdb fjall raft-engine --pairs 7");
+        assert_eq!(arguments(1_000, ["--busy", "fjall/delete"]), "--keys=1000 --busy fjall/delete");
+    }
 }

@@ -5,7 +5,7 @@
 #![expect(clippy::disallowed_methods, reason = "writes pictures and starts the peers")]
 
 mod pinion;
-mod work;
+pub(crate) mod work;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,10 +13,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::Args;
 
-use crate::cpus;
 use crate::log::{Idle, on_one_core};
 use crate::plot::{self, Chart, Line, Scale};
 use crate::text::say;
+use crate::{cpus, peers};
 
 use pinion::Pinion;
 use work::{Load, Outcome, Workload};
@@ -30,19 +30,16 @@ pub struct Options {
     /// Plot the rates against the number of rows to this SVG file
     #[arg(long, help_heading = "Output")]
     svg: Option<PathBuf>,
-    /// Build and run RocksDB, fjall, raft-engine and a bare io_uring loop too, and print the ratios
+    /// Build and run RocksDB, fjall and raft-engine too, and print the ratios
     #[arg(long, conflicts_with_all = ["value_bytes", "memtable_bytes", "cache_bytes", "cold_round", "workloads", "cpu", "svg"])]
     peers: bool,
-    /// Arguments for the comparison, such as `--pairs 7 --only rows`
+    /// Rows and flags of `pinion-bench peers`, such as `--pairs 7 fjall`
     #[arg(last = true, requires = "peers")]
     table: Vec<String>,
 }
 
-/// Builds the peers and prints the table; from the top of the source tree.
-const PEERS: &str = "bench/peers/run";
-/// The part of the table that is about storage.
-const STORAGE_ROWS: [&str; 6] =
-    ["log ", "recovery of the log", "replay of commands", "rows, ", "block cache", "growth to "];
+/// The script that builds and runs `pinion-bench peers`, relative to the top of the source tree.
+const PEERS: &str = "bench/peers/compare";
 
 /// Does the work and prints a line of figures for each part of it.
 ///
@@ -74,12 +71,11 @@ pub fn run(options: &Options) -> Result<(), String> {
 }
 
 fn run_peers(options: &Options) -> Result<(), String> {
-    let mut command = Command::new(PEERS);
-    command.arg("--dir").arg(&options.load.dir).arg("--keys").arg(options.load.rows[0].to_string());
-    if !options.table.iter().any(|flag| flag.starts_with("--only")) {
-        command.args(STORAGE_ROWS.iter().flat_map(|rows| ["--only", rows]));
-    }
-    let status = command.args(&options.table).status();
+    let Load { dir, rows, .. } = &options.load;
+    let dir = std::fs::create_dir_all(dir).and_then(|()| dir.canonicalize());
+    let dir = dir.map_err(|e| format!("{}: {e}", options.load.dir.display()))?;
+    let arguments = peers::storage_arguments(rows[0], &options.table);
+    let status = Command::new(PEERS).env("TMPDIR", dir).args(arguments).status();
     let status = status.map_err(|e| format!("{PEERS}: {e}; start this at the top of the source tree"))?;
     if status.success() { Ok(()) } else { Err(format!("{PEERS}: {status}")) }
 }

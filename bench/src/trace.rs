@@ -1,4 +1,4 @@
-//! Skewed reads of blocks, the same for every cache: one text for both workspaces.
+//! Skewed reads of blocks, for `pinion-bench cache`.
 #![expect(clippy::disallowed_methods, reason = "measuring needs a clock")]
 
 use std::time::Instant;

@@ -1,7 +1,5 @@
 //! Echo servers, which measure the minimum cost of a request in each runtime.
 
-mod epoll;
-
 use clap::{Args, ValueEnum};
 
 use crate::Outcome;
@@ -9,8 +7,6 @@ use crate::Outcome;
 /// Whose runtime echoes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Host {
-    /// A bare loop over epoll
-    Epoll,
     /// tokio 1, one thread
     Tokio,
     /// glommio 0.9, one executor
@@ -38,7 +34,6 @@ const READ_BYTES: usize = 64 << 10;
 pub fn run(options: &Options) -> Outcome<()> {
     affinity::set_thread_affinity([options.cpu]).map_err(|e| e.to_string())?;
     match options.host {
-        Host::Epoll => epoll::serve(options.port),
         Host::Tokio => tokio_serve(options.port),
         Host::Glommio => glommio_serve(options.port, options.cpu),
     }

@@ -13,11 +13,7 @@ use raft::eraftpb::Entry;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize};
 
 use crate::kept::kept_entries;
-use crate::{Outcome, figures, machine};
-
-/// What both logs are given.
-pub const CONFIGURATION: &str = "Logs: files of 64 MiB that were used before, no compression, one entry of each group under way, \
-    the same truncation, all threads on one CPU. Ours writes directly from huge pages and waits awake, raft-engine writes through the kernel's cache and sleeps.";
+use crate::{Outcome, machine};
 
 /// A log of more than this gives its old files up, to be used again.
 const PURGE_THRESHOLD: ReadableSize = ReadableSize::mb(256);
@@ -83,8 +79,10 @@ pub fn run(options: &Options) -> Outcome<()> {
     append_together(&mut appenders, WARM_UP)?;
     let begun = Instant::now();
     let (entries, latency) = append_together(&mut appenders, Duration::from_secs_f64(options.seconds))?;
-    let more = format!("groups={} threads={}", options.groups, options.threads);
-    figures::print(entries, begun.elapsed().as_secs_f64(), &latency, &more);
+    let rate = entries as f64 / begun.elapsed().as_secs_f64();
+    let [p50, p99, p999] =
+        [0.5, 0.99, 0.999].map(|quantile| latency.value_at_quantile(quantile) as f64 / 1e3);
+    println!("ops={entries} rate={rate:.0} p50_us={p50:.1} p99_us={p99:.1} p999_us={p999:.1}");
     Ok(())
 }
 

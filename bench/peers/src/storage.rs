@@ -11,7 +11,6 @@ use clap::{Args, ValueEnum};
 
 use crate::Outcome;
 use fjall::Fjall;
-pub use work::KEY_BYTES;
 use work::Load;
 
 /// The work and the engine, as flags.

@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 
 /// The client for etcd, relative to the top of the source tree.
 const ETCD_CLIENT_MANIFEST: &str = "bench/peers/etcd/Cargo.toml";
+/// The program that runs other libraries, relative to the top of the source tree.
+const ENGINES_MANIFEST: &str = "bench/peers/Cargo.toml";
 /// The BullMQ workload, relative to the top of the source tree.
 const BULLMQ_SOURCE: &str = "bench/peers/bullmq";
 /// Debian keeps PostgreSQL's programs in `VERSION/bin` below this directory, off the `PATH`.
@@ -103,10 +105,7 @@ impl Programs {
         }
         let target = install_dir.join("etcd-load");
         if installed.contains_key(&Peer::Etcd) {
-            eprintln!("building the client for etcd");
-            let mut build = Command::new("cargo");
-            build.args(["build", "--release", "--locked", "--manifest-path", ETCD_CLIENT_MANIFEST]);
-            output(build.arg("--target-dir").arg(&target))?;
+            build(ETCD_CLIENT_MANIFEST, &[], &target)?;
         }
         Ok(Self { pinion, etcd_client: target.join("release/etcd-load"), peers: installed })
     }
@@ -115,6 +114,23 @@ impl Programs {
     pub fn peer(&self, peer: Peer) -> &Program {
         &self.peers[&peer]
     }
+}
+
+/// The program of `bench/peers`. It is built in `install_dir`, unless it exists next to `pinion`.
+pub fn install_engines(pinion: &Path, install_dir: &Path, needs_rocksdb: bool) -> Result<PathBuf, String> {
+    let (prebuilt, target) = (pinion.with_file_name("peers"), install_dir.join("engines"));
+    if prebuilt.is_file() {
+        return Ok(prebuilt);
+    }
+    build(ENGINES_MANIFEST, if needs_rocksdb { &[] } else { &["--no-default-features"] }, &target)?;
+    Ok(target.join("release/peers"))
+}
+
+fn build(manifest: &str, flags: &[&str], target: &Path) -> Result<(), String> {
+    eprintln!("building {manifest}");
+    let mut build = Command::new("cargo");
+    build.args(["build", "--release", "--locked", "--manifest-path", manifest]).args(flags);
+    output(build.arg("--target-dir").arg(target)).map(drop)
 }
 
 /// Copies the BullMQ workload into `install_dir`, installs its libraries, and returns its path.

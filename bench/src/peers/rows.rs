@@ -5,7 +5,10 @@ use std::sync::LazyLock;
 
 use super::programs::Peer;
 use super::scoreboard::{self, Family, VALUE};
-use super::table::Figure;
+use super::side::Side;
+use super::suites::Starter;
+use super::table::{Figure, Run};
+use super::{engines, ranges, variants};
 use crate::load::keys::Distribution;
 use crate::load::options::Preset;
 use crate::load::{self, Operation, Progress};
@@ -29,6 +32,10 @@ pub enum Suite {
     Bullmq,
     Bystanders,
     Replicated,
+    /// Rows that start their own servers, and compare Pinion with itself.
+    Standalone(&'static str),
+    /// Rows that compare a component with another library. They run only if they are named.
+    Engines(&'static str),
 }
 
 impl Suite {
@@ -50,6 +57,7 @@ impl Suite {
             Self::Bullmq => "bullmq",
             Self::Bystanders => "bystanders",
             Self::Replicated => "replicated",
+            Self::Standalone(name) | Self::Engines(name) => name,
         }
     }
 
@@ -64,7 +72,12 @@ impl Suite {
             Self::Kvrocks => &[Peer::Kvrocks],
             Self::Postgres => &[Peer::Postgres],
             Self::Etcd => &[Peer::Etcd],
-            Self::Growth | Self::Groups | Self::Bystanders | Self::Replicated => &[],
+            Self::Growth
+            | Self::Groups
+            | Self::Bystanders
+            | Self::Replicated
+            | Self::Standalone(_)
+            | Self::Engines(_) => &[],
         }
     }
 
@@ -72,6 +85,11 @@ impl Suite {
         matches!(self, Self::Scoreboard(_))
     }
 }
+
+/// Starts and fills the sides of a row. Pinion comes first.
+pub type StartFn = fn(&Starter<'_>, &Row) -> Result<Vec<Side>, String>;
+/// Measures one run. It gets the row's load with the duration and the seed of that run.
+pub type RunFn = fn(&Side, &Row, load::Options) -> Result<Run, String>;
 
 /// One load on the servers of a suite.
 #[derive(Clone, Debug)]
@@ -98,6 +116,16 @@ pub struct Row {
     pub background: Option<&'static str>,
     /// In a suite without peers, the load on the same servers that this row is compared with.
     pub baseline: Option<Box<Self>>,
+    /// A load that directly follows each run, and is compared with the same baseline.
+    pub sequel: Option<Box<Self>>,
+    /// Replaces the servers of the suite.
+    pub start: Option<StartFn>,
+    /// Replaces the usual run of the side's client.
+    pub run: Option<RunFn>,
+    /// A parameter of `start` and `run`.
+    pub argument: String,
+    /// Replaces the default of [`Row::times`].
+    pub times: Option<f64>,
 }
 
 impl Row {
@@ -115,6 +143,11 @@ impl Row {
             script: None,
             background: None,
             baseline: None,
+            sequel: None,
+            start: None,
+            run: None,
+            argument: String::new(),
+            times: None,
         }
     }
 
@@ -122,7 +155,11 @@ impl Row {
         Self { fill: Some(command.to_owned()), ..self }
     }
 
-    fn compared_with(self, title: &str, baseline: Self) -> Self {
+    pub fn started_by(self, start: StartFn) -> Self {
+        Self { start: Some(start), ..self }
+    }
+
+    pub fn compared_with(self, title: &str, baseline: Self) -> Self {
         Self { baseline: Some(Box::new(Self { title: title.to_owned(), ..baseline })), ..self }
     }
 
@@ -132,11 +169,11 @@ impl Row {
 
     /// A run lasts this many times `--seconds`. Percentiles need more samples than rates.
     pub fn times(&self) -> f64 {
-        match (self.suite, self.figures) {
+        self.times.unwrap_or(match (self.suite, self.figures) {
             (Suite::Sustained, _) => 30.0,
-            (_, [Figure::Rate]) => 1.0,
+            (_, [Figure::Rate | Figure::Cpu]) => 1.0,
             _ => 2.0,
-        }
+        })
     }
 }
 
@@ -278,10 +315,12 @@ fn all() -> Vec<Row> {
     rows.push(Row::new(Suite::Bullmq, "empty-jobs", "BullMQ, empty jobs", closed_loop(1, &[])));
     rows.extend(bystander_rows());
     rows.push(replicated_row());
+    rows.extend([ranges::rows(), variants::rows(), engines::rows()].concat());
     rows
 }
 
-/// The rows that `names` select, by suite, by id or as `scoreboard`. No names select all rows.
+/// The rows that `names` select, by suite, by id or as `scoreboard`. No names select all rows
+/// except those on other libraries.
 pub fn select(names: &[String]) -> Result<Vec<Row>, String> {
     let selects = |name: &String, row: &Row| {
         *name == row.id || name == row.suite.name() || (name == "scoreboard" && row.suite.is_scoreboard())
@@ -290,7 +329,8 @@ pub fn select(names: &[String]) -> Result<Vec<Row>, String> {
     if let Some(name) = names.iter().find(|name| !rows.iter().any(|row| selects(name, row))) {
         return Err(format!("unknown row or suite {name:?}\n\n{}", help()));
     }
-    rows.retain(|row| names.is_empty() || names.iter().any(|name| selects(name, row)));
+    let is_default = |row: &Row| names.is_empty() && !matches!(row.suite, Suite::Engines(_));
+    rows.retain(|row| is_default(row) || names.iter().any(|name| selects(name, row)));
     Ok(rows)
 }
 
@@ -305,6 +345,7 @@ pub fn help() -> String {
         }
     }
     text + "\n\n`scoreboard` selects its four families. Name one of their rows like scoreboard/scripts/queue.\n\
+        `rocksdb`, `fjall`, `raft-engine` and `echo` run only if they are named. Name a row like fjall/overwrite.\n\
         `cores` measures one node with 1, 2, 4 and more cores. It runs only if it is named, and alone."
 }
 
@@ -322,13 +363,14 @@ mod tests {
         assert_eq!(ids(&["postgres", "hget", "transfer"]).unwrap(), ["hget", "transfer", "hot-transfer"]);
         let count = |name| ids(&[name]).unwrap().len();
         assert_eq!(["scoreboard", "scoreboard/collections", "collections"].map(count), [29, 14, 9]);
+        assert!(ids(&[]).unwrap().iter().all(|id| !id.starts_with("rocksdb")));
         let error = ids(&["headline", "get"]).unwrap_err();
         assert!(error.contains("\"get\"") && error.contains("get-p16"), "{error}");
     }
 
     #[test]
     fn every_row_has_a_valid_load_and_a_unique_id() {
-        for row in select(&[]).unwrap() {
+        for row in all() {
             row.load.check().unwrap_or_else(|error| panic!("{}: {error}", row.id));
             assert_eq!(ids(&[&row.id]).unwrap(), [row.id]);
         }

@@ -38,6 +38,8 @@ pub enum Client {
     Etcd(PathBuf),
     /// The BullMQ workload at this path.
     Bullmq(PathBuf),
+    /// The load generator of this crate, and a program that the row runs with these last flags.
+    Tool { program: PathBuf, flags: String },
 }
 
 /// One server, or one cluster.
@@ -71,8 +73,11 @@ impl Side {
     /// Measures one run of a row on servers that are not suspended.
     pub fn run(&self, row: &Row, seconds: f64, seed: u64) -> Result<Run, String> {
         let flags = load::Options { seconds, seed, ..row.load.clone() };
+        if let Some(run) = row.run {
+            return run(self, row, flags);
+        }
         match &self.client {
-            Client::Resp => self.run_resp(row, flags),
+            Client::Resp | Client::Tool { .. } => self.run_resp(row, flags),
             Client::Postgres(pgbench) => self.run_postgres(pgbench, &flags),
             Client::Etcd(client) => self.run_etcd(client, &flags),
             Client::Bullmq(workload) => self.run_bullmq(workload, seconds),
@@ -87,9 +92,14 @@ impl Side {
 
     /// Runs a load on the first server. Any error reply fails it.
     pub fn load(&self, flags: load::Options) -> Result<Report, String> {
+        self.load_node(0, flags)
+    }
+
+    /// Like [`Side::load`], on any of the servers.
+    pub fn load_node(&self, node: usize, flags: load::Options) -> Result<Report, String> {
         let cpus = self.is_pinned.then(|| Cpus(vec![CLIENT_CPU]));
         let flags =
-            load::Options { address: self.servers[0].address.clone(), cpus, keys: self.keys, ..flags };
+            load::Options { address: self.servers[node].address.clone(), cpus, keys: self.keys, ..flags };
         let report = load::run(&flags).map_err(|e| e.to_string())?;
         report.complaint().map_or(Ok(report), Err)
     }
@@ -121,7 +131,21 @@ impl Side {
         self.servers[0].address.rsplit(':').next().unwrap_or_default()
     }
 
-    fn run_resp(&self, row: &Row, mut flags: load::Options) -> Result<Run, String> {
+    /// The command that runs the program of [`Client::Tool`] with the words of `line`.
+    pub fn tool(&self, line: &str) -> Command {
+        let Client::Tool { program, flags } = &self.client else { panic!("{} has no tool", self.name) };
+        let mut command = Command::new(program);
+        command.args(line.split_whitespace()).args(flags.split_whitespace());
+        command
+    }
+
+    /// Runs that command to its end.
+    pub fn run_tool(&self, line: &str) -> Result<(), String> {
+        output(&mut self.tool(line)).map(drop)
+    }
+
+    /// Prepares the row's load, warms up, and measures it.
+    pub fn run_resp(&self, row: &Row, mut flags: load::Options) -> Result<Run, String> {
         if let Some(script) = row.script {
             let reply = self.servers[0].say(&format!("SCRIPT LOAD {script:?}"), &[])?;
             let digest = reply.text().ok_or("SCRIPT LOAD returned no digest")?;
@@ -136,6 +160,11 @@ impl Side {
             let seconds = (flags.seconds * WARM_UP_SHARE).min(WARM_UP_SECONDS_MAX);
             self.load_beside(row.background, load::Options { seconds, seed: !flags.seed, ..flags.clone() })?;
         }
+        self.run_load(row, flags)
+    }
+
+    /// Measures a load without any preparation.
+    pub fn run_load(&self, row: &Row, flags: load::Options) -> Result<Run, String> {
         let before = self.cpu_nanos();
         let report = self.load_beside(row.background, flags)?;
         if row.reads && report.tally().nils() > 0 {
@@ -143,11 +172,11 @@ impl Side {
         }
         let cpu_micros = self.cpu_micros_since(before, report.operations() as f64);
         Ok(Run {
-            rate: report.rate(),
             p50_micros: report.micros(0.5),
             p99_micros: report.micros(0.99),
             p999_micros: report.micros(0.999),
-            cpu_micros,
+            max_micros: report.micros(1.0),
+            ..Run::without_latencies(report.rate(), cpu_micros)
         })
     }
 
@@ -272,7 +301,8 @@ impl Drop for Side {
     }
 }
 
-fn figure(text: &str, name: &str) -> Result<f64, String> {
+/// The number after the first occurrence of `name`.
+pub fn figure(text: &str, name: &str) -> Result<f64, String> {
     numbers_after(text, name).next().ok_or_else(|| format!("the client printed no {name}: {text}"))
 }
 

@@ -41,7 +41,7 @@ pub fn start(options: &Options, programs: &Programs, rows: &[Row]) -> Result<Vec
         // A transfer debits one of these accounts and credits one of as many others.
         Suite::Postgres | Suite::Bystanders => options.keys(suite) / 2,
         Suite::Etcd => options.keys(suite) / 10,
-        _ => options.keys(suite) / rows[0].keys_divisor,
+        _ => options.keys(suite).div_ceil(rows[0].keys_divisor),
     };
     let client = match suite {
         Suite::Bullmq => Client::Bullmq(install_bullmq(&options.install_dir)?),
@@ -79,38 +79,41 @@ pub fn start(options: &Options, programs: &Programs, rows: &[Row]) -> Result<Vec
                 if is_pinion || suite == Suite::Sustained { side.settle() } else { Ok(()) }
             })
         }
+        Suite::Standalone(_) | Suite::Engines(_) => {
+            rows[0].start.expect("these rows start their own sides")(&starter, &rows[0])
+        }
         Suite::Etcd => starter.clusters(&rows[0]),
         Suite::Growth => [10, 1].into_iter().map(|times| starter.grown(times, &rows[0])).collect(),
         Suite::Groups => [256, 1].into_iter().map(|groups| starter.divided(groups, &rows[0])).collect(),
     }
 }
 
-struct Starter<'a> {
-    options: &'a Options,
-    programs: &'a Programs,
-    suite: Suite,
-    keys: u64,
+/// Starts the sides of one suite or row.
+pub struct Starter<'a> {
+    pub options: &'a Options,
+    pub programs: &'a Programs,
+    pub suite: Suite,
+    pub keys: u64,
     client: Client,
 }
 
 impl Starter<'_> {
-    fn side(&self, name: &str, servers: Vec<Server>) -> Side {
+    pub fn side(&self, name: &str, servers: Vec<Server>) -> Side {
         let (client, is_pinned) = (self.client.clone(), !self.options.defaults);
         Side { name: name.to_owned(), servers, client, keys: self.keys, is_pinned }
     }
 
-    fn single(&self, name: &str, line: &str) -> Result<Side, String> {
+    pub fn single(&self, name: &str, line: &str) -> Result<Side, String> {
         let cpus: &[usize] = if self.options.defaults { &[] } else { &[SERVER_CPU] };
         Ok(self.side(name, vec![Server::new(line, name, cpus, None)?]))
     }
 
     /// Starts one node or three. `--defaults` drops the `flags`.
-    fn pinion(&self, name: &str, program: &Path, flags: &str) -> Result<Side, String> {
-        let line = format!("{} --port {{port}} --data-dir {{dir}}/data", quoted(program));
+    pub fn pinion(&self, name: &str, program: &Path, flags: &str) -> Result<Side, String> {
+        let line = pinion_line(program);
         if self.options.three_nodes || matches!(self.suite, Suite::Etcd | Suite::Replicated) {
-            let servers = start_cluster(name, |member, addresses| {
-                let (cpu, nodes) = (MEMBER_CPUS[member], addresses.join(" "));
-                format!("{line} --cores {cpu} {flags} --nodes '{nodes}' --node {}", addresses[member])
+            let servers = start_cluster(name, true, |member, addresses| {
+                format!("{line} --cores {} {flags} {}", MEMBER_CPUS[member], member_flags(member, addresses))
             })?;
             std::thread::sleep(ELECTIONS);
             Ok(self.side(name, servers))
@@ -119,6 +122,35 @@ impl Starter<'_> {
         } else {
             self.single(name, &format!("{line} --cores {SERVER_CPU} {flags}"))
         }
+    }
+
+    /// Starts one node or three, each with its entry of `cores`. Their other threads are not pinned.
+    pub fn nodes(&self, name: &str, cores: &[&str], flags: &str) -> Result<Side, String> {
+        let line =
+            |node: usize| format!("{} --cores {} {flags}", pinion_line(&self.programs.pinion), cores[node]);
+        let servers = match cores {
+            [_] => vec![Server::new(&line(0), name, &[], None)?],
+            _ => start_cluster(name, false, |node, addresses| {
+                format!("{} {}", line(node), member_flags(node, addresses))
+            })?,
+        };
+        Ok(self.side(name, servers))
+    }
+
+    /// Like [`Starter::nodes`], with one range that only the side's tool, `pinionctl`, changes.
+    pub fn without_scheduler(&self, name: &str, cores: &[&str], flags: &str) -> Result<Side, String> {
+        let program = self.programs.pinion.with_file_name("pinionctl");
+        if !program.is_file() {
+            return Err(format!(
+                "{} is missing. Run bench/peers/compare, which builds it",
+                program.display()
+            ));
+        }
+        let mut side = self.nodes(name, cores, &format!("--groups 1 {flags}"))?;
+        side.client = Client::Tool { program, flags: format!("--address {}", side.servers[0].address) };
+        // This fails until the catalog has a leader.
+        retry(ANSWER_MAX, || side.run_tool("cluster settings scheduler no"))?;
+        Ok(side)
     }
 
     /// Starts a peer that speaks the Redis protocol.
@@ -198,10 +230,7 @@ impl Starter<'_> {
             output(Command::new(sibling("psql")).args(login).args(["-c", statement]))
         };
         // The port opens before the server accepts logins.
-        let begun = Instant::now();
-        while sql("SELECT 1").is_err() && begun.elapsed() < ANSWER_MAX {
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        retry(ANSWER_MAX, || sql("SELECT 1").map(drop))?;
         sql("CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL) WITH (fillfactor = 90)")?;
         sql(&format!("INSERT INTO accounts SELECT generate_series(0, 2 * {}), 0", side.keys))?;
         sql("VACUUM ANALYZE accounts")?;
@@ -215,7 +244,7 @@ impl Starter<'_> {
     /// Three Pinion nodes and three etcd members.
     fn clusters(&self, row: &Row) -> Result<Vec<Side>, String> {
         let program = self.programs.peer(Peer::Etcd);
-        let etcd = start_cluster(&program.name, |member, addresses| {
+        let etcd = start_cluster(&program.name, true, |member, addresses| {
             let members: Vec<String> =
                 (0..).zip(addresses).map(|(n, at)| format!("m{n}=http://{at}")).collect();
             format!(
@@ -242,15 +271,38 @@ impl Starter<'_> {
 }
 
 /// Prepares a side and suspends it.
-fn prepared(side: Side, prepare: impl FnOnce(&Side) -> Result<(), String>) -> Result<Side, String> {
+pub fn prepared(side: Side, prepare: impl FnOnce(&Side) -> Result<(), String>) -> Result<Side, String> {
     prepare(&side).map_err(|e| format!("filling {}: {e}", side.name))?;
     side.suspend();
     Ok(side)
 }
 
+/// Repeats `attempt` until it succeeds. After `limit`, returns its last error.
+pub fn retry(limit: Duration, attempt: impl Fn() -> Result<(), String>) -> Result<(), String> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if begun.elapsed() < limit => std::thread::sleep(Duration::from_millis(200)),
+            result => return result,
+        }
+    }
+}
+
+fn pinion_line(program: &Path) -> String {
+    format!("{} --port {{port}} --data-dir {{dir}}/data", quoted(program))
+}
+
+fn member_flags(member: usize, addresses: &[String]) -> String {
+    format!("--nodes '{}' --node {}", addresses.join(" "), addresses[member])
+}
+
 /// Starts three members at once, because a member may not listen before it has reached the others.
 /// `line` gets the number of a member and the peer addresses of all.
-fn start_cluster(name: &str, line: impl Fn(usize, &[String]) -> String) -> Result<Vec<Server>, String> {
+fn start_cluster(
+    name: &str,
+    is_pinned: bool,
+    line: impl Fn(usize, &[String]) -> String,
+) -> Result<Vec<Server>, String> {
     let failed = |e| format!("looking for a free port: {e}");
     let listeners = MEMBER_CPUS.iter().map(|_| TcpListener::bind("127.0.0.1:0"));
     let listeners = listeners.collect::<Result<Vec<_>, _>>().map_err(failed)?;
@@ -259,7 +311,8 @@ fn start_cluster(name: &str, line: impl Fn(usize, &[String]) -> String) -> Resul
     std::thread::scope(|scope| {
         let threads = [0, 1, 2].map(|member| {
             let line = line(member, &addresses);
-            scope.spawn(move || Server::new(&line, name, &[MEMBER_CPUS[member]], None))
+            let cpus = if is_pinned { &MEMBER_CPUS[member..=member] } else { &[] };
+            scope.spawn(move || Server::new(&line, name, cpus, None))
         });
         threads.into_iter().map(|thread| thread.join().expect("starting a server does not panic")).collect()
     })
@@ -275,7 +328,7 @@ fn fill_strings(side: &Side) -> Result<(), String> {
 }
 
 /// Moves all of Pinion's keys from memtables to tables.
-fn flush(side: &Side) -> Result<(), String> {
+pub fn flush(side: &Side) -> Result<(), String> {
     side.servers[0].say("PINION FLUSH", &[])?;
     side.settle()
 }

@@ -8,7 +8,7 @@ use crate::text::{duration, thousands};
 pub const HEADER: &str =
     "| Workload | Pinion | Best peer | Ratio (spread) | Server CPU per request |\n|---|---|---|---|---|";
 
-/// The result of one run of one side.
+/// The result of one run of one side. A figure that was not measured is NaN.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
     /// Requests per second.
@@ -16,23 +16,47 @@ pub struct Run {
     pub p50_micros: f64,
     pub p99_micros: f64,
     pub p999_micros: f64,
+    pub max_micros: f64,
     /// The servers' CPU time per request.
     pub cpu_micros: f64,
+    /// The share of one CPU that the first server used.
+    pub cpu_share: f64,
+    /// The resident memory of the first server.
+    pub resident_kib: f64,
+    pub write_amplification: f64,
+    pub space_amplification: f64,
 }
 
 impl Run {
     pub const fn without_latencies(rate: f64, cpu_micros: f64) -> Self {
-        Self { rate, p50_micros: f64::NAN, p99_micros: f64::NAN, p999_micros: f64::NAN, cpu_micros }
+        Self {
+            rate,
+            p50_micros: f64::NAN,
+            p99_micros: f64::NAN,
+            p999_micros: f64::NAN,
+            max_micros: f64::NAN,
+            cpu_micros,
+            cpu_share: f64::NAN,
+            resident_kib: f64::NAN,
+            write_amplification: f64::NAN,
+            space_amplification: f64::NAN,
+        }
     }
 }
 
-/// The measure that a line of the table compares.
+/// The measure that a line of the table compares. Lower is better, except for the rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Figure {
     Rate,
     P50,
     P99,
     P999,
+    Max,
+    Cpu,
+    CpuShare,
+    Resident,
+    WriteAmplification,
+    SpaceAmplification,
 }
 
 impl Figure {
@@ -42,14 +66,40 @@ impl Figure {
             Self::P50 => run.p50_micros,
             Self::P99 => run.p99_micros,
             Self::P999 => run.p999_micros,
+            Self::Max => run.max_micros,
+            Self::Cpu => run.cpu_micros,
+            Self::CpuShare => run.cpu_share,
+            Self::Resident => run.resident_kib,
+            Self::WriteAmplification => run.write_amplification,
+            Self::SpaceAmplification => run.space_amplification,
+        }
+    }
+
+    /// The text that follows the title of a row.
+    const fn suffix(self) -> &'static str {
+        match self {
+            Self::Rate => "",
+            Self::P50 => ", p50",
+            Self::P99 => ", p99",
+            Self::P999 => ", p99.9",
+            Self::Max => ", longest wait",
+            Self::Cpu => ", CPU per request",
+            Self::CpuShare => ", share of a CPU",
+            Self::Resident => ", resident memory",
+            Self::WriteAmplification => ", write amplification",
+            Self::SpaceAmplification => ", space amplification",
         }
     }
 
     fn show(self, value: f64) -> String {
         match self {
+            _ if value.is_nan() => "–".to_owned(),
             Self::Rate if value >= 10_000.0 => format!("{}k/s", thousands(value / 1e3)),
             Self::Rate => format!("{}/s", thousands(value)),
-            Self::P50 | Self::P99 | Self::P999 => duration(value),
+            Self::P50 | Self::P99 | Self::P999 | Self::Max | Self::Cpu => duration(value),
+            Self::CpuShare => format!("{:.2}%", value * 100.0),
+            Self::Resident => format!("{} KiB", thousands(value)),
+            Self::WriteAmplification | Self::SpaceAmplification => format!("{value:.2}"),
         }
     }
 }
@@ -65,13 +115,7 @@ pub struct Outcome {
 
 impl Outcome {
     pub fn new(row: &Row, figure: Figure, sides: Vec<(String, Vec<Run>)>) -> Self {
-        let title = match figure {
-            Figure::Rate => row.title.clone(),
-            Figure::P50 => format!("{}, p50", row.title),
-            Figure::P99 => format!("{}, p99", row.title),
-            Figure::P999 => format!("{}, p99.9", row.title),
-        };
-        Self { suite: row.suite, title, figure, sides }
+        Self { suite: row.suite, title: row.title.clone() + figure.suffix(), figure, sides }
     }
 
     fn values(&self, side: usize) -> Vec<f64> {
@@ -82,7 +126,7 @@ impl Outcome {
         median(&self.values(side))
     }
 
-    /// The peer with the highest median rate, or with the lowest median latency.
+    /// The peer with the highest median rate, or with the lowest median of another figure.
     fn best_peer(&self) -> usize {
         let score = |side: &usize| self.median(*side) * if self.figure == Figure::Rate { 1.0 } else { -1.0 };
         (1..self.sides.len()).max_by(|a, b| score(a).total_cmp(&score(b))).expect("a row has a peer")
@@ -105,8 +149,8 @@ impl Outcome {
             self.figure.show(self.median(0)),
             self.figure.show(self.median(best)),
             self.sides[best].0,
-            duration(cpu(0)),
-            duration(cpu(best)),
+            Figure::Cpu.show(cpu(0)),
+            Figure::Cpu.show(cpu(best)),
         )
     }
 
