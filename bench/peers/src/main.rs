@@ -3,11 +3,7 @@
 //! Each takes the same flags and prints the same figures as its counterpart. `pinion-bench peers`
 //! builds this program and compares the two.
 #![deny(missing_docs)]
-#![expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a measurement has its own clock, files and sockets"
-)]
+#![expect(clippy::disallowed_methods, reason = "a measurement has its own clock, files and sockets")]
 
 mod echo;
 #[path = "../../src/kept.rs"]
