@@ -209,7 +209,7 @@ impl KeyedKind {
         }
     }
 
-    /// Whether it may be split between groups: a write of several keys may not, it would not be atomic.
+    /// Whether each of its keys is handled independently of the others.
     pub fn splits(self) -> bool {
         matches!(self, KeyedKind::Del | KeyedKind::Exists | KeyedKind::MGet)
     }

@@ -105,13 +105,9 @@ pub(super) fn encode_part(command: CommandId, part: Part<'_>, encoder: &mut Enco
 #[cold]
 fn encode_error(command: CommandId, error: ReplyError, encoder: &mut Encoder<'_>) {
     let code = match error {
-        ReplyError::WrongType if command == DUMP || command == DEBUG => {
-            // The command was sent as a GET, which only happens below feature level 1.
-            return encoder.error(b"TRYAGAIN this node has not yet learned that collections are enabled");
-        }
         ReplyError::StringTooLong if command == RESTORE || command == RESTORE_ASKING => {
             return encoder.error(
-                b"ERR the payload exceeds a limit: 16 MiB for a value, field or member, 17 MiB for a stream entry, 32 KiB for a name. Below feature level 2, a field or member may have 32 KiB",
+                b"ERR the payload exceeds a limit: 16 MiB for a value, field or member, 17 MiB for a stream entry, 32 KiB for a name",
             );
         }
         ReplyError::StringTooLong if command.spec().group == "json" => {

@@ -2,7 +2,6 @@
 
 use pinion_protocol::resp::{Encoder, Request};
 use pinion_state::limits::{KEY_BYTES_MAX, PATTERN_BYTES_MAX};
-use pinion_state::operation::Operation;
 
 use crate::acl::Denied;
 
@@ -70,17 +69,6 @@ pub enum CommandError<'a> {
 }
 
 impl CommandError<'_> {
-    /// The refusal of an operation that needs feature level 2, while a node may still run release 0.2.
-    #[cold]
-    #[must_use]
-    pub fn below_level_2(operation: Operation<'_>) -> Self {
-        Self::Unsupported(if operation.adds_long_member() {
-            "TRYAGAIN fields and members above 32 KiB need feature level 2: the cluster enables it once every node is running and upgraded"
-        } else {
-            "TRYAGAIN this command or option needs feature level 2: the cluster enables it once every node is running and upgraded"
-        })
-    }
-
     /// Whether the connection is closed after it.
     pub fn closes(&self) -> bool {
         matches!(self, CommandError::Http)

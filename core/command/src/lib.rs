@@ -22,7 +22,7 @@ pub mod acl;
 mod action;
 mod blocking;
 mod client_condition;
-mod crossing;
+
 pub mod encode;
 mod error;
 mod family;
@@ -47,7 +47,7 @@ pub use action::{
 };
 pub use blocking::{Awaited, Blocking};
 pub use client_condition::ClientCondition;
-pub use crossing::{Crossing, crossing};
+
 pub use encode::encode;
 pub use error::{CommandError, text};
 pub use family::{

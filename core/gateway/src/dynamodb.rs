@@ -50,7 +50,7 @@ use crate::access::{Caller, Directory, Right};
 use crate::http::{Front, Observer};
 use crate::service::{Refusal, Request, Response, Server, Service};
 use crate::store::Turns;
-use crate::store::{self, LEVEL_2, NEEDS_LEVEL_2, Store};
+use crate::store::{self, Store};
 
 /// The most JSON objects in a request. Each takes far more memory than text.
 const OBJECTS_MAX: usize = 250_000;
@@ -159,11 +159,6 @@ impl DynamoDb {
         let mut names = self.catalog.names().await?;
         names.retain(|name| caller.may(Right::Read, &format!("dynamodb:{name}")));
         Ok(names)
-    }
-
-    fn require_level_2(&self, feature: &str) -> Result<()> {
-        require!(self.store.feature_level() >= LEVEL_2, "{feature} {NEEDS_LEVEL_2}");
-        Ok(())
     }
 
     fn respond(&self, head: &Parts, result: Result<Vec<u8>>) -> Response {

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::http::BODIES_BYTES_MAX;
 use crate::pool::Pool;
-use crate::store::{Error, Host, LEVEL_2, Range, Record, RequestStep, Signals, Store, stamped};
+use crate::store::{Error, Host, Range, Record, RequestStep, Signals, Store, stamped};
 
 type Records = BTreeMap<(Vec<u8>, Vec<u8>), Vec<u8>>;
 
@@ -22,7 +22,7 @@ pub struct Memory {
     pool: Pool,
     started: Instant,
     timestamp: Cell<u64>,
-    pub(crate) feature_level: Cell<u16>,
+
     /// How far its wall clock is behind the cluster's time.
     pub(crate) behind_ms: Cell<u64>,
     /// Whether the disk is down to its reserve.
@@ -50,7 +50,7 @@ impl Memory {
             pool: Pool::new(BODIES_BYTES_MAX),
             started: Instant::now(),
             timestamp: Cell::new(0),
-            feature_level: Cell::new(LEVEL_2),
+
             behind_ms: Cell::new(0),
             is_full: Cell::new(false),
             start_ms: Cell::new(1_900_000_000_000),
@@ -160,10 +160,6 @@ impl Host for Memory {
 
     fn check_room(&self) -> Result<(), Error> {
         if self.is_full.get() { Err(Error::Unavailable("the disk is full".to_owned())) } else { Ok(()) }
-    }
-
-    fn feature_level(&self) -> u16 {
-        self.feature_level.get()
     }
 
     fn pool(&self) -> Pool {

@@ -78,10 +78,6 @@ impl Host for Ordered {
         self.store.check_room()
     }
 
-    fn feature_level(&self) -> u16 {
-        self.store.feature_level()
-    }
-
     fn pool(&self) -> Pool {
         self.store.pool()
     }

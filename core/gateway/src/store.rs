@@ -30,13 +30,6 @@ pub const REQUEST_BYTES_MAX: usize = 15 << 20;
 /// The most steps of one request.
 pub const STEPS_MAX: usize = 20_000;
 
-/// The feature level of the records that release 0.2 cannot read or does not maintain.
-pub(crate) const LEVEL_2: u16 = 2;
-/// Why such a record is not written. It follows the name of the feature.
-#[cfg(any(feature = "dynamodb", feature = "s3"))]
-pub(crate) const NEEDS_LEVEL_2: &str =
-    "needs feature level 2, which the cluster enables once every node is running and upgraded";
-
 /// A name and its value.
 pub type Record = (Vec<u8>, Vec<u8>);
 
@@ -246,11 +239,6 @@ pub trait Host {
     /// [`Error::Unavailable`] while the free disk space is reserved for deletions.
     fn check_room(&self) -> Result<(), Error> {
         Ok(())
-    }
-
-    /// The highest feature level that this node knows to be in force. It never goes down.
-    fn feature_level(&self) -> u16 {
-        1
     }
 
     /// The memory for requests, responses and transfers. By default, each caller gets a pool of its own.

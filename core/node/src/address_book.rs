@@ -1,4 +1,4 @@
-//! The file `PEERS`: the last known peer addresses of the other members.
+//! The file `PEERS`: the last known peer addresses of the other members, and the feature level.
 //!
 //! A node that joined may have been told of one member only. With this file it finds the cluster after a restart,
 //! even if that member is gone. The file is a hint: the handshake checks every node, and a damaged file is ignored.
@@ -12,6 +12,7 @@ use pinion_metrics::logging::NODE;
 use pinion_protocol::endpoint::Endpoint;
 use pinion_runtime::text_file::{self, SETTINGS_BYTES_MAX};
 use pinion_shard::cluster_view::ClusterView;
+use pinion_state::members::Level;
 use pinion_state::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -24,6 +25,18 @@ struct Contents {
     /// A forced recovery changes it. The former members are then not dialed.
     cluster: String,
     members: BTreeMap<u64, Endpoint>,
+    /// The feature level in force. Release 0.3 stores none.
+    #[serde(default)]
+    level: u16,
+}
+
+fn read(path: &Path) -> Option<Contents> {
+    serde_json::from_str(&text_file::read_settings(path).ok()?).ok()
+}
+
+/// The feature level that was in force when the node last ran, or 0 if that is not known.
+pub(super) fn last_level(directory: &Path) -> Level {
+    Level(read(&directory.join(FILE)).map_or(0, |contents| contents.level))
 }
 
 /// Keeps the file up to date. It runs on the thread that started the cores.
@@ -45,16 +58,16 @@ impl AddressBook {
         cluster_view: Arc<ClusterView>,
     ) -> Self {
         let (path, cluster) = (directory.join(FILE), format!("{:032x}", cluster.0));
-        let read = text_file::read_settings(&path).ok().and_then(|text| serde_json::from_str(&text).ok());
-        let stored = read.filter(|read: &Contents| read.cluster == cluster);
-        let stored = stored.unwrap_or(Contents { cluster, members: BTreeMap::new() });
+        let stored = read(&path).filter(|read| read.cluster == cluster);
+        let stored = stored.unwrap_or(Contents { cluster, members: BTreeMap::new(), level: 0 });
         leaders.remember(&stored.members);
         Self { path, stored, leaders, cluster_view, has_failed: false }
     }
 
-    /// Rewrites the file if a member has come, gone or moved.
+    /// Rewrites the file if a member has come, gone or moved, or if the level has risen.
     pub fn update(&mut self) {
         let (mut contents, members) = (self.stored.clone(), self.cluster_view.members());
+        contents.level = self.cluster_view.level().0;
         contents.members.extend(self.leaders.reached());
         contents.members.retain(|node, _| members.has(NodeId(*node)));
         if contents == self.stored {

@@ -6,10 +6,12 @@
 use std::cmp::Reverse;
 use std::net::SocketAddr;
 
+use pinion_config::Nodes;
 use pinion_protocol::endpoint::Endpoint;
 use pinion_protocol::handshake::{Change, Handshake};
 use pinion_protocol::tls::NodeIdentity;
 use pinion_state::layout::Bootstrap;
+use pinion_state::members::Level;
 use pinion_state::{ClusterId, NodeId};
 
 use super::bootstrap::{BootstrapError, ROUNDS_TOLD, wait};
@@ -38,14 +40,33 @@ pub fn join(
             return Err(BootstrapError::Stopped);
         }
         if round % ROUNDS_TOLD == 0 {
-            say("joining the cluster: waiting for a majority of its members to agree. An eighth node also \
-                 waits until the cluster has feature level 1. A replacement waits until every group has a \
-                 leader without the lost member, and other nodes have its S3 objects. If those are lost, run \
+            say("joining the cluster: waiting for a majority of its members to agree. A replacement waits \
+                 until every group has a leader without the lost member, and other nodes have its S3 objects. If those are lost, run \
                  `pinionctl cluster remove ID --lose-objects`, and start this node with --join yes");
         }
         wait()?;
     }
     unreachable!("rounds never end")
+}
+
+/// Fails if one of the other nodes runs a release before 0.3. Call it before the store is changed, so
+/// that the operator can still return to that release.
+///
+/// # Errors
+/// That node, with the remedy.
+pub(super) fn refuse_older_peers(nodes: &Nodes, tls: Option<&NodeIdentity>) -> Result<(), BootstrapError> {
+    let own = Handshake {
+        // Release 0.1 describes itself only to a caller that claims its protocol.
+        protocol_min: 0,
+        address: nodes.own,
+        host_name: nodes.own_name.clone(),
+        ..handshake_of_tool(&nodes.endpoints(), None)
+    };
+    let is_raised = |handshake: &Handshake| (handshake.level_in_force >= Level::MIN.0).then_some(());
+    match ask_all(&Caller::new(own, tls), is_raised) {
+        Ok(_) | Err(BootstrapError::Refused { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Takes a member out of the cluster of these nodes. Groups that it leads go to others first, if it is there; it may be stopped as soon as
@@ -80,7 +101,7 @@ pub fn remove_at(
         handshake.members_version > handshakes[0].members_version && !handshake.members.contains(&member)
     };
     let change = if may_lose_objects { Change::RemoveLost(member) } else { Change::Remove(member) };
-    let caller = Caller::new(card_of_tool(nodes, Some(change)), tls);
+    let caller = Caller::new(handshake_of_tool(nodes, Some(change)), tls);
     for round in 0..ROUNDS_MAX {
         match ask_all(&caller, |handshake| is_gone(handshake).then_some(())) {
             Err(BootstrapError::Refused { .. }) if round < ROUNDS_REFUSED => {}
@@ -104,7 +125,7 @@ pub fn remove_at(
     ))
 }
 
-fn card_of_tool(nodes: &[Endpoint], change: Option<Change>) -> Handshake {
+fn handshake_of_tool(nodes: &[Endpoint], change: Option<Change>) -> Handshake {
     let (nodes, named_nodes) = Endpoint::split(nodes);
     Handshake { named_nodes, ..Handshake::of_nobody(nodes, change) }
 }
@@ -136,13 +157,13 @@ pub fn members_at(
     tls: Option<&NodeIdentity>,
 ) -> Result<Vec<(u64, Option<Handshake>)>, BootstrapError> {
     let handshakes = handshakes(nodes, tls)?;
-    let card_of = |member: u64| handshakes.iter().find(|handshake| handshake.node == member).cloned();
-    Ok(handshakes[0].members.iter().map(|&member| (member, card_of(member))).collect())
+    let handshake_of = |member: u64| handshakes.iter().find(|handshake| handshake.node == member).cloned();
+    Ok(handshakes[0].members.iter().map(|&member| (member, handshake_of(member))).collect())
 }
 
 /// What the nodes of a cluster say that can be reached, one at least; first who has the newest list of members.
 fn handshakes(nodes: &[Endpoint], tls: Option<&NodeIdentity>) -> Result<Vec<Handshake>, BootstrapError> {
-    let caller = Caller::new(card_of_tool(nodes, None), tls);
+    let caller = Caller::new(handshake_of_tool(nodes, None), tls);
     let mut handshakes: Vec<Handshake> = Vec::new();
     let (mut addresses, mut asked) = (nodes.to_vec(), 0);
     while let Some(address) = addresses.get(asked) {

@@ -11,6 +11,7 @@ use pinion_server::turn::Core;
 use pinion_server::turn::reporter::Reporter;
 use pinion_shard::ReplicaHealth;
 use pinion_state::Now;
+use pinion_state::members::Level;
 use pinion_wal::GroupId;
 use tracing::{error, info, warn};
 
@@ -32,8 +33,8 @@ pub(crate) struct Served {
     reporter: Option<Reporter>,
     /// Whether the node is new: then clients wait until it has everything (M5).
     is_new: bool,
-    /// Since when leaders are all that it waits for.
-    leaderless_since: Option<Mono>,
+    /// Since when it waits only for leaders or for the feature level.
+    waiting_since: Option<Mono>,
     /// Whether clients may come.
     is_open: bool,
     /// Until then, clients also wait for the cluster's users and the import of this node's files.
@@ -64,7 +65,7 @@ impl Served {
             troubles: Troubles::default(),
             reporter,
             is_new,
-            leaderless_since: None,
+            waiting_since: None,
             users_awaited_until: None,
             is_open: false,
             is_starting: true,
@@ -75,7 +76,7 @@ impl Served {
     /// Looks whether clients may come. Groups without a majority must not keep them from the others, nor operators from asking why.
     fn go_on_starting(&mut self, now: Mono) {
         let groups = self.core.owner();
-        self.is_starting = !groups.is_ready();
+        self.is_starting = !self.core.has_started();
         let accounts = &groups.cluster_view().accounts;
         if !self.is_starting && accounts.version() > 0 && accounts.has_import() {
             // An operator who has changed a password expects it to work at once.
@@ -91,18 +92,26 @@ impl Served {
         if self.is_open || self.is_new {
             return;
         }
-        let Some((first, count)) = groups.leaderless() else {
-            self.leaderless_since = None;
+        let leaderless = groups.leaderless();
+        if leaderless.is_none() && (!groups.is_ready() || groups.has_minimum_level()) {
+            self.waiting_since = None;
             return;
-        };
-        self.is_open = now >= self.leaderless_since.get_or_insert(now).plus_millis(LEADERS_AWAITED_MS);
-        if self.is_open {
-            warn!(
+        }
+        self.is_open = now >= self.waiting_since.get_or_insert(now).plus_millis(LEADERS_AWAITED_MS);
+        match leaderless {
+            _ if !self.is_open => {}
+            Some((first, count)) => warn!(
                 target: NODE,
                 "{count} groups have no known leader, such as {first}. They answer TRYAGAIN or CLUSTERDOWN until a \
                  majority of their nodes is back. `pinionctl cluster status` shows which nodes are \
                  missing"
-            );
+            ),
+            None => warn!(
+                target: NODE,
+                "the store is still below feature level {}. It is raised once a majority of the nodes runs this \
+                 release and can write to its log",
+                Level::MIN.0
+            ),
         }
     }
 

@@ -10,7 +10,6 @@ use pinion_metrics::logging::NODE;
 use pinion_shard::cluster_view::ClusterView;
 use pinion_shard::cluster_view::accounts::{Import, SharedAccounts};
 use pinion_state::catalog::accounts::{Accounts, Files, Scope};
-use pinion_state::members::Level;
 use tracing::{info, warn};
 
 use super::{NodeError, acl_file, bootstrap};
@@ -94,13 +93,11 @@ impl SharedUsers {
     /// Keeps the marker up to date. After a failure, the next call tries again.
     pub fn update_marker(&self) {
         let (accounts, directory) = (self.accounts(), &self.directory);
-        if accounts.version() > 0 {
-            if !accounts.is_expected() && bootstrap::create_marker(directory, SHARED).is_ok() {
-                accounts.expect(true);
-            }
-        } else if accounts.is_expected() && self.cluster_view.level() == Level::OPERATIONS {
-            // The cluster was created together with nodes of an older release.
-            accounts.expect(bootstrap::remove(directory, SHARED).is_err());
+        if accounts.version() > 0
+            && !accounts.is_expected()
+            && bootstrap::create_marker(directory, SHARED).is_ok()
+        {
+            accounts.expect(true);
         }
     }
 }

@@ -41,7 +41,7 @@ use pinion_wal::GroupId;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tracing::{debug, error, info, warn};
 
-use super::address_book::AddressBook;
+use super::address_book::{self, AddressBook};
 use super::calls::Caller;
 use super::disk_reserve::DiskReserve;
 use super::limits::{fit_clients, fit_gateways};
@@ -153,8 +153,14 @@ fn serve(
     if config.memory_bytes < safe_mib << 20 {
         warn!(target: NODE, "overload can exceed a memory budget this small. Raise memory to {safe_mib}MiB or more");
     }
-    let mut opened = open_volumes(config, &directory, say)?;
     let stored = stored_layout(&directory)?;
+    // The bootstrap of a new cluster checks the other nodes itself.
+    if let Some(nodes) = config.nodes.as_ref().filter(|nodes| stored.is_some() || nodes.join.is_some())
+        && address_book::last_level(directory.path()) < Level::MIN
+    {
+        joining::refuse_older_peers(nodes, tls.node_identity.as_ref())?;
+    }
+    let mut opened = open_volumes(config, &directory, say)?;
     let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());
     if (joins || stored.is_some()) && config.nodes.as_ref().is_some_and(|nodes| !nodes.placement.is_empty()) {
         warn!(target: NODE, "--placement is ignored because the cluster already exists: remove it. `pinionctl cluster \

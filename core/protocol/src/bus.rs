@@ -152,7 +152,7 @@ tagged! {
         /// The client to which client `from` redirects does not exist.
         7 Gone { from: u64, to: u64 },
         /// Asks for a lease on the receiver's filter at the sender's time `sent`, and confirms the version
-        /// that the sender has, or 0. Needs feature level 2.
+        /// that the sender has, or 0.
         8 Lease { sent: u64, version: u64 },
         /// A filter, as its difference from the last one or, if it is whole, from an empty one. Unless
         /// `sent` is 0, it grants the lease that was asked for at that time.
@@ -193,7 +193,7 @@ tagged! {
         /// Query: nothing. It replaces a message that the receiver's filter rejects, so that later queries keep
         /// their numbers.
         11 Skip {},
-        /// Query: draw the heat map of each core, and count the nodes. Needs feature level 2.
+        /// Query: draw the heat map of each core, and count the nodes.
         12 Load { column_ms: u32, columns: u32 },
         /// Result: an encoded heat map.
         13 Loaded { query: u32, map: &'a [u8] },

@@ -15,19 +15,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::endpoint::{Endpoint, HostName};
 
-/// The newest version of what nodes tell each other that this program speaks.
+/// The newest version of the peer protocol that this program speaks.
 pub const PROTOCOL: u32 = 8;
-/// The oldest.
-pub const PROTOCOL_MIN: u32 = 3;
-/// The first that has [`Read::Copies`](pinion_state::Read::Copies).
-pub const PROTOCOL_OF_COPIES: u32 = 4;
-/// The first that has [`Handshake::placement`]. A node that ignored a placement would bootstrap its
-/// groups with other voters.
-const PROTOCOL_OF_PLACEMENT: u32 = 5;
-/// The first in which a [packet](super::packet) may come in parts.
-pub const PROTOCOL_OF_PARTS: u32 = 6;
-/// The first that has the packets of the pub/sub bus.
-pub const PROTOCOL_OF_BUS: u32 = 7;
+/// The oldest, which is that of release 0.3.
+pub const PROTOCOL_MIN: u32 = 7;
 /// The first in which a node reports the progress of its logs.
 pub const PROTOCOL_OF_PROGRESS: u32 = 8;
 /// The most endpoints of other members that a node passes on in one message.
@@ -114,7 +105,7 @@ pub enum Change {
     Join(Option<u64>),
     /// That this member is none any more.
     Remove(u64),
-    /// To become a read replica. An older program cannot read this, so it never admits one as a voter.
+    /// To become a read replica.
     JoinAsReader,
     /// Like `Remove`, even if the member is stopped and has the only copies of S3 objects. Only a tool sends it. A
     /// program below feature level 3 cannot read it, and does not refuse `Remove` for that reason.
@@ -180,8 +171,7 @@ impl Handshake {
     /// The same with this placement.
     #[must_use]
     pub fn placing(self, sets: &[VoterSet]) -> Self {
-        let protocol_min = if sets.is_empty() { self.protocol_min } else { PROTOCOL_OF_PLACEMENT };
-        Self { protocol_min, placement: sets.iter().map(|set| set.0).collect(), ..self }
+        Self { placement: sets.iter().map(|set| set.0).collect(), ..self }
     }
 
     /// Those of its placement.
@@ -252,11 +242,12 @@ impl Handshake {
         serde_json::to_vec(self).expect("a card is numbers and text")
     }
 
-    /// The version that two nodes speak to each other: the newest that both know.
+    /// The version that two nodes speak to each other: the newest that both know. Release 0.2 has the
+    /// version of 0.3, so only its level shows that it is too old.
     #[must_use]
     pub fn protocol_with(&self, other: &Self) -> Option<u32> {
         let newest = self.protocol.min(other.protocol);
-        (newest >= self.protocol_min.max(other.protocol_min)).then_some(newest)
+        (newest >= self.protocol_min.max(other.protocol_min) && other.level >= Level::MIN.0).then_some(newest)
     }
 
     /// Which of two nodes lacks a level that either knows to be in force, if one does (M1).
@@ -275,6 +266,13 @@ impl Handshake {
     pub fn objection(&self, other: &Self) -> Option<String> {
         let Self { protocol, cluster, node, .. } = self;
         let name = format!("node {:012x} at {}", other.node, other.endpoint());
+        if other.level < Level::MIN.0 {
+            return Some(format!(
+                "{name} runs Pinion {}, which cannot share a cluster with Pinion {}. Stop all nodes before you \
+                 start the new version on any, or first upgrade them one at a time to 0.3",
+                other.version, self.version
+            ));
+        }
         if self.protocol_with(other).is_none() {
             return Some(format!(
                 "{name} speaks peer protocol version {} and node {node:012x} speaks {protocol}, with no \
@@ -458,6 +456,8 @@ mod tests {
             (Handshake { node: 1, ..handshake(2) }, "a copy"),
             (Handshake { node: 9, ..handshake(2) }, "no member"),
             (Handshake { protocol: 1, ..handshake(2) }, "version 1"),
+            (Handshake { protocol: 6, level: 0, ..handshake(2) }, "Stop all nodes"),
+            (Handshake { protocol: 7, level: 1, ..handshake(2) }, "Stop all nodes"),
         ];
         for (stranger, why) in strangers {
             let objection = own.objection(&stranger).expect("it does not belong here");
@@ -544,8 +544,7 @@ mod tests {
         assert!(
             placed.objection(&handshake(2)).is_some_and(|why| why.contains("was created with different"))
         );
-        let older = Handshake { protocol: PROTOCOL_OF_PLACEMENT - 1, ..handshake(2) };
-        assert!(placed.objection(&older).is_some() && handshake(1).objection(&older).is_none());
+
         assert!(Handshake::read(&handshake(1).placing(&[VoterSet(0b1011)]).to_bytes()).is_err());
     }
 }

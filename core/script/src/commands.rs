@@ -220,9 +220,7 @@ impl<'a> Commands<'a> {
                     {
                         return Err(Stop::at_limit(error));
                     }
-                    if !session.allows(operation.as_operation()) {
-                        return Err(Stop::at_limit(CommandError::below_level_2(operation.as_operation())));
-                    }
+
                     let parts = session.run(keyspace, operation.as_operation()).await?;
                     source.encode(|| reply_of(&parts), encoder);
                     if self.caller.tracks_reads {

@@ -182,7 +182,6 @@ impl Connections {
     pub fn has_follow_ups(&self) -> bool {
         self.router.has_due_pages()
             || !self.router.counted.is_empty()
-            || !self.router.outdated_reads.is_empty()
             || self.router.feed.has_committed()
             || self.router.has_parked_replies()
     }

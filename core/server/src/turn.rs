@@ -32,7 +32,7 @@
 //! | `pubsub` | pub/sub commands and CLIENT TRACKING |
 //! | `ranges` | new routes, and requests that old ones have misled |
 //! | `retry` | delays commands that a retry would reorder or fail |
-//! | `user_lease` | delays commands while the node may have outdated users |
+//! | `user_lease` | delays commands while the node may have outdated users, or lacks the minimum level |
 //! | `shutdown` | stops the core gracefully |
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
 
@@ -85,7 +85,7 @@ use pinion_shard::cluster_view::accounts::SharedAccounts;
 use pinion_state::members::Level;
 use pinion_state::transaction::Link;
 use pinion_state::{CoreId, Now};
-use retry::LevelWait;
+
 use shutdown::Shutdown;
 use user_lease::UserLease;
 
@@ -141,7 +141,7 @@ pub struct Core {
     account: Account,
     observer: Observer,
     shutdown: Shutdown,
-    level_wait: LevelWait,
+
     user_lease: UserLease,
     /// The tasks that the groups spawn.
     tasks: Tasks,
@@ -215,7 +215,7 @@ impl Core {
                 Spikes::new(live.latency_monitor_millis),
             ),
             shutdown: Shutdown::default(),
-            level_wait: LevelWait::default(),
+
             user_lease: UserLease::default(),
             tasks,
             turn_micros: 0,
@@ -241,6 +241,12 @@ impl Core {
     #[must_use]
     pub const fn owner(&self) -> &Groups {
         &self.owner
+    }
+
+    /// Whether the groups of this core serve, and the feature level has risen to its minimum.
+    #[must_use]
+    pub fn has_started(&self) -> bool {
+        self.owner.is_ready() && self.owner.has_minimum_level()
     }
 
     /// The groups, for tests and tools between turns.
@@ -543,7 +549,6 @@ impl Core {
             self.admin.counts.next_deadline(),
             self.bus.next_deadline(self.clock.now.mono),
             self.shutdown.deadline(),
-            self.level_wait.next_deadline(self.clock.now.mono),
             self.user_lease.next_deadline(self.clock.now.mono, &self.connections),
             self.admin.shared_users.next_deadline(self.clock.now.mono),
         ];

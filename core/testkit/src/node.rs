@@ -17,7 +17,7 @@ use pinion_lsm::{Cache, Engine};
 use pinion_mesh::publish::Published;
 use pinion_metrics::board::{Board, Health};
 use pinion_protocol::endpoint::{Endpoint, HostName};
-use pinion_protocol::handshake::{Handshake, PROTOCOL_OF_BUS};
+use pinion_protocol::handshake::Handshake;
 use pinion_runtime::budget::memory_budget::{Budget, Transit};
 use pinion_server::turn::reporter::Reporter;
 use pinion_server::turn::{Core, Settings};
@@ -192,7 +192,7 @@ impl Node {
     /// Whether every group serves, or refuses for good.
     #[must_use]
     pub fn serves(&self) -> bool {
-        self.machines().all(|core| core.owner().is_ready())
+        self.machines().all(|core| core.has_started())
     }
 
     /// What `/readyz` would answer.
@@ -288,9 +288,6 @@ fn open(
         }
         let client_host = settings.cluster.as_ref().and_then(|it| it.announced);
         let handshake = Handshake { client_host, client_port: 6_379, level: options.level.0, ..handshake };
-        // The program with level 0 has no bus.
-        let protocol = if options.level == Level(0) { PROTOCOL_OF_BUS - 1 } else { handshake.protocol };
-        let handshake = Handshake { protocol, ..handshake };
         let neighbours =
             Neighbours::new(handshake).announcing(settings.cluster.as_ref().map(|it| &it.announce));
         // Values are shorter here, and shall travel in parts all the same.

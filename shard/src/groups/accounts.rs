@@ -14,7 +14,6 @@ use pinion_state::catalog::accounts::{
 };
 use pinion_state::encoding::to_json;
 use pinion_state::limits::CLOCK_DRIFT_PERCENT_MAX;
-use pinion_state::members::Level;
 use pinion_state::{CATALOG_GROUP, NodeId};
 use pinion_wal::LogIndex;
 
@@ -122,13 +121,9 @@ impl Groups {
     /// version before that.
     fn end_service_without_lease(&self) {
         let cluster_view = &self.env.peers.cluster_view;
-        let may_be_shared = self.keeper.published.is_some() || cluster_view.level() >= Level::ACCOUNTS;
         if !self.env.peers.has_company() {
             cluster_view.accounts.settle(self.keeper.enforced);
-        } else if cluster_view.accounts.lease_end() == NEVER
-            && cluster_view.accounts.is_lease_required()
-            && may_be_shared
-        {
+        } else if cluster_view.accounts.lease_end() == NEVER && cluster_view.accounts.is_lease_required() {
             cluster_view.accounts.set_lease_end(self.env.now.mono);
         }
     }

@@ -32,7 +32,7 @@ impl Groups {
     /// # Errors
     /// If the request does not fit that version.
     pub fn request(&mut self, request: Request, reason: &str) -> Result<(), Refusal> {
-        let mut catalog = self.catalog().map(|catalog| Catalog::clone(catalog)).ok_or(Refusal::Level)?;
+        let mut catalog = self.catalog().map(|catalog| Catalog::clone(catalog)).ok_or(Refusal::Starting)?;
         catalog.request(&request, reason, &self.env.peers.members, 0)?;
         self.env.send_note(Note::Request { version: catalog.version, request, reason: reason.to_owned() });
         Ok(())
@@ -139,7 +139,7 @@ impl Groups {
         let moment = self.env.moment(None);
         let group = &self.members[at].group;
         let members = group.configuration.members.clone();
-        if !group.leads_ready() || members.level < Level::OPERATIONS || self.env.wal.writable().is_err() {
+        if !group.leads_ready() || members.level < Level::MIN || self.env.wal.writable().is_err() {
             return drop(self.env.board().take_notes());
         }
         // One delta is in flight at a time.
@@ -163,9 +163,7 @@ impl Groups {
                 Note::Progress(progress) => next.advance(progress, time_ms),
                 // Only one edit can make the next version.
                 Note::Edit(edit) if edit.ticket.is_some() && edits.iter().any(|it| it.ticket.is_some()) => {}
-                Note::Edit(edit) if members.level >= Level::ACCOUNTS && accounts.accepts(&edit) => {
-                    edits.push(edit)
-                }
+                Note::Edit(edit) if accounts.accepts(&edit) => edits.push(edit),
                 _ => {}
             }
         }

@@ -158,7 +158,7 @@ impl Jobs {
         let progress = match (job.phase, &job.hand_over, job.source == own) {
             (Phase::Planned, ..) if job.anchor() == own => Self::locate(group, env, id),
             (_, None, _) => Self::end_move(group, env, (id, job), is_placed),
-            _ if group.configuration.members.level < Level::OPERATIONS => None,
+            _ if group.configuration.members.level < Level::MIN => None,
             (Phase::Placing, ..) => {
                 (is_placed && job.anchor() != own).then_some(Progress::Placed { job: id })
             }
@@ -256,8 +256,6 @@ impl Jobs {
     fn aim_at(group: &mut Group, env: &mut Env, goal: Placement, ended_job: u64) {
         let now = &group.configuration;
         let placement = if goal == now.goal() { now.placement.clone() } else { Some(goal) };
-        // M1: a removed node with an older program may still vote here. The job ends once it has left.
-        let ended_job = if now.members.level >= Level::OPERATIONS { ended_job } else { now.ended_job };
         let next = Configuration { placement, ended_job, ..now.clone() };
         if next != *now {
             env.propose_configuration(group, &next);

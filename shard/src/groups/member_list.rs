@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use pinion_state::members::{Level, Members};
+use pinion_state::members::Members;
 use pinion_state::{Configuration, FIRST_DATA_GROUP, ReplicaId};
 
 use super::Groups;
@@ -72,11 +72,7 @@ impl Env {
             if !self.leader_lags(group) {
                 next.members.version = next.members.version.max(self.peers.members.version);
             }
-        } else if group.id >= FIRST_DATA_GROUP
-            && next.members.is_large()
-            && next.members.level >= Level::VACANCIES
-            && next.placement.is_some()
-        {
+        } else if group.id >= FIRST_DATA_GROUP && next.members.is_large() && next.placement.is_some() {
             next.members.replicas.clear();
         }
         next

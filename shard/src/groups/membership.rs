@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use pinion_io::Mono;
 use pinion_state::layout::FIRST_INCARNATION;
-use pinion_state::limits::{ATTENDED_TICKS, MEMBERS_MAX, NODES_MAX, READERS_MAX, TICK_MS};
+use pinion_state::limits::{ATTENDED_TICKS, NODES_MAX, READERS_MAX, TICK_MS};
 use pinion_state::members::{Level, Members};
 use pinion_state::placement::{Order, Refusal};
 use pinion_state::{CATALOG_GROUP, Configuration, FIRST_DATA_GROUP, Halt, HaltCause, NodeId, ReplicaId};
@@ -33,14 +33,11 @@ pub enum Unchanged {
     /// The cluster has as many as it can.
     #[error("a cluster has {NODES_MAX} nodes at most: take one out first")]
     Full,
-    /// The cluster has as many as its feature level allows.
-    #[error("more than {MEMBERS_MAX} nodes need feature level 1: upgrade all members first")]
-    FullAtLevel,
     /// Who wants to join cannot do what the members may ask of it.
     #[error("level {} is in force in the cluster, and the new node lacks it: start it with a newer program", .0.0)]
     Level(Level),
     /// Another read replica is not possible.
-    #[error("a cluster has at most {READERS_MAX} read replicas, and none before all members are upgraded")]
+    #[error("a cluster has at most {READERS_MAX} read replicas")]
     Readers,
     /// Its replacement would vote.
     #[error(
@@ -89,9 +86,7 @@ impl Groups {
             if members.all().count() >= NODES_MAX {
                 return Err(Unchanged::Full);
             }
-            if members.replicas.len() >= MEMBERS_MAX && members.level < Level::OPERATIONS {
-                return Err(Unchanged::FullAtLevel);
-            }
+
             members.replicas.push(ReplicaId::new(node, FIRST_INCARNATION));
             tiny_sort::unstable::sort(&mut members.replicas);
             Ok(true)
@@ -110,7 +105,7 @@ impl Groups {
             if members.all().count() >= NODES_MAX {
                 return Err(Unchanged::Full);
             }
-            if members.readers.len() >= READERS_MAX || members.level < Level::OPERATIONS {
+            if members.readers.len() >= READERS_MAX {
                 return Err(Unchanged::Readers);
             }
             members.readers.push(ReplicaId::new(node, FIRST_INCARNATION));
@@ -142,20 +137,38 @@ impl Groups {
         if level < in_force { Err(Unchanged::Level(in_force)) } else { Ok(()) }
     }
 
-    /// Begins to put the highest level in force that every member is known to have now, if this core leads the catalog (M1). Who joins is
-    /// a member before it is a learner of any group, and the list changes once at a time: nobody comes in between.
+    /// Begins to raise the level to the highest that every member supports, if this core leads the
+    /// catalog (M1). `level_of` returns `None` for a node that is silent. A joining node is a member
+    /// before it is a learner of any group, and the list changes once at a time, so none is missed.
+    ///
+    /// Below [`Level::MIN`] the cluster serves nothing, so it must not wait for a dead node. Silent
+    /// members are then left out, once a majority runs this release.
     pub fn raise_level(&mut self, level_of: &dyn Fn(NodeId) -> Option<Level>) {
-        let is_settled = |at: usize| self.members[at].group.configuration.is_settled();
-        if !self.position_of(CATALOG_GROUP).is_some_and(is_settled) || self.env.wal.writable().is_err() {
+        let Some(catalog) = self.member(CATALOG_GROUP).map(|member| &member.group.configuration) else {
+            return;
+        };
+        let is_urgent = catalog.members.level < Level::MIN;
+        if !(is_urgent || catalog.is_settled()) || self.env.wal.writable().is_err() {
             return;
         }
-        // What cannot be begun now is asked for again.
+        // The next turn repeats a change that cannot begin now.
         let _ = self.change_members(|members| {
-            let levels = members.all().map(|replica| level_of(replica.node()).unwrap_or_default());
-            let (before, of_all) = (members.level, levels.min().unwrap_or_default());
-            members.level = before.max(of_all);
+            let current = members.replicas.iter().filter(|it| level_of(it.node()) >= Some(Level::OWN));
+            let skips_silent = is_urgent && 2 * current.count() > members.replicas.len();
+            let levels = members.all().map(|replica| level_of(replica.node()));
+            let lowest = levels.filter(|level| level.is_some() || !skips_silent).min().flatten();
+            let before = members.level;
+            members.level = before.max(lowest.unwrap_or_default());
             Ok(members.level > before)
         });
+    }
+
+    /// Whether the level has risen to [`Level::MIN`], in the cluster and in the groups that this core leads.
+    #[must_use]
+    pub fn has_minimum_level(&self) -> bool {
+        let lags = |group: &Group| group.node.is_leader() && group.configuration.members.level < Level::MIN;
+        self.env.peers.cluster_view.level() >= Level::MIN
+            && !self.members.iter().any(|member| member.group.state.is_running() && lags(&member.group))
     }
 
     pub(super) fn change_members(
@@ -341,6 +354,10 @@ impl Groups {
         self.env.peers.cluster_view.note_level(next.members.level);
         if group.id == CATALOG_GROUP {
             self.env.peers.cluster_view.publish(&next.members);
+            // The other cores may be idle until their groups have the new level.
+            if next.members.level > self.env.peers.members.level {
+                self.env.view.to_wake = self.env.layout.cores;
+            }
         }
         group.machine.apply.submit_configuration(index, term, next)
     }

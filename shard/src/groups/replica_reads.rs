@@ -28,7 +28,7 @@ impl Questions {
 
 impl Groups {
     /// Answers a read from this node's replica, whether or not it leads. If the reply is
-    /// [`ReplyError::TryAgain`], ask the leader. The cluster must have feature level 1.
+    /// [`ReplyError::TryAgain`], ask the leader.
     pub fn read_on_replica(
         &mut self,
         group: GroupId,

@@ -8,7 +8,6 @@ use pinion_io::task::{Class, Join, Spawner};
 use pinion_lsm::{KeyRange, Sizes};
 use pinion_state::catalog::settings::Kind;
 use pinion_state::catalog::{Catalog, GroupRecord};
-use pinion_state::members::Level;
 use pinion_state::placement::Rule;
 use pinion_state::{CATALOG_GROUP, CoreId, FIRST_DATA_GROUP, Keyspace, ReplicaId};
 use pinion_wal::{GroupId, Term};
@@ -143,10 +142,6 @@ impl Groups {
     fn begin_round(&mut self) {
         self.scheduling.round_began = self.env.now.mono;
         self.scheduling.rounds = self.scheduling.rounds.wrapping_add(1);
-        // M1: an earlier program cannot read a report.
-        if self.env.peers.members.level < Level::OPERATIONS {
-            return;
-        }
         if self.env.core == CoreId(0) {
             self.run_scheduler();
         }

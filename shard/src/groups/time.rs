@@ -19,7 +19,6 @@
 //! | timestamps and batch times never go back (T3) | a reset changes neither |
 //! | a reset expires no key and revives none | stored deadlines and the time that judges them stay as they are |
 //! | replicas agree on each deadline (T6, T12) | a command uses the shift of the last configuration before it in the log |
-//! | programs without feature level 1 never see a shift (M1) | a configuration carries one only at that level |
 //!
 //! The rejected alternative is to set the oracle's time back. Expired rows would then return unless
 //! compaction had already dropped them, which differs between replicas. And a 30-second lock that
@@ -27,7 +26,6 @@
 
 use pinion_io::Mono;
 use pinion_state::limits::{HEARTBEAT_TICKS, TICK_MS};
-use pinion_state::members::Level;
 use pinion_state::{CLOCK_GROUP, Control, Now};
 
 use super::Groups;
@@ -44,9 +42,6 @@ pub enum NotReset {
         "this node does not lead group 0, or cannot change it now: `pinionctl reset-time` finds the leader and retries"
     )]
     Later,
-    /// Some member could not read the log entry.
-    #[error("a reset of expiry time needs feature level 1: upgrade all nodes first")]
-    Level,
     /// No majority confirms any time, so the reset could follow a wrong clock.
     #[error(
         "the wall clocks of the nodes disagree, and no majority has the same time: correct the clocks, or start the missing nodes"
@@ -90,20 +85,16 @@ impl Groups {
             return Err(NotReset::ClocksDisagree);
         }
         let shift_ms = shift_to(time_ms, agreed);
-        let mut outcome = Ok(());
+
         self.change_members(|members| {
             if members.time_shift_ms.abs_diff(shift_ms) <= OFFSET_MS_MAX {
                 return Ok(false);
             }
-            if members.level < Level::OPERATIONS {
-                outcome = Err(NotReset::Level);
-                return Ok(false);
-            }
+
             members.time_shift_ms = shift_ms;
             Ok(true)
         })
-        .map_err(|_| NotReset::Later)?;
-        outcome
+        .map_err(|_| NotReset::Later)
     }
 
     /// Follows the ceilings that this node's replica of the clock group applies.

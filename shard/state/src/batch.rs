@@ -72,9 +72,9 @@ impl BatchBuf {
     #[must_use]
     pub fn blank(&self, is_answered: &dyn Fn(u32) -> bool) -> Self {
         let (batch, _) = Batch::split(&self.bytes).expect("it was checked or encoded here");
-        let Header { kind, keyspace, exec_level, origin, .. } = batch.header;
+        let Header { kind, keyspace, origin, .. } = batch.header;
         let mut builder = BatchBuilder::default().in_keyspace(keyspace).in_epoch(self.epoch());
-        (builder.holds_operations, builder.exec_level) = (kind != Kind::Commands, exec_level);
+        builder.holds_operations = kind != Kind::Commands;
         for (index, archive) in (0..).zip(batch.archives()) {
             if is_answered(index) {
                 builder.push(&Command::Del { keys: crate::List::new(&[]) });
@@ -102,8 +102,7 @@ impl BatchBuf {
     #[inline]
     #[must_use]
     pub fn is_allowed_at(&self, level: Level) -> bool {
-        level >= Level::OWN
-            || self.kind().level() <= level && get!(self.bytes, exec_level) <= level.exec_level()
+        level >= Level::OWN || get!(self.bytes, exec_level) <= level.exec_level()
     }
 
     /// Whether it holds a record of a transaction across groups.
@@ -139,8 +138,7 @@ pub struct BatchBuilder {
     bytes: Vec<u8>,
     count: u32,
     holds_operations: bool,
-    /// The lowest exec level that can run the commands. The leader raises it when it stamps the batch.
-    exec_level: u16,
+
     /// `None`: database 0, or the system keyspace for controls.
     keyspace: Option<Keyspace>,
     epoch: u64,
@@ -158,7 +156,7 @@ impl BatchBuilder {
     pub fn reuse(mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
-        Self { bytes, count: 0, holds_operations: false, exec_level: 1, keyspace: None, epoch: 0 }
+        Self { bytes, count: 0, holds_operations: false, keyspace: None, epoch: 0 }
     }
 
     /// Lets the group execute the batch only in this epoch.
@@ -170,8 +168,7 @@ impl BatchBuilder {
 
     /// Chooses the keyspace of an empty batch.
     ///
-    /// A version without databases ignores the keyspace. It must not execute the commands of
-    /// another database than 0, so these are wrapped as operations, which it cannot decode.
+    /// The commands of a database other than 0 are wrapped as operations.
     #[must_use]
     pub fn in_keyspace(mut self, keyspace: Keyspace) -> Self {
         assert!(self.is_empty(), "a batch has one keyspace");
@@ -233,9 +230,7 @@ impl BatchBuilder {
     pub fn push_operation(&mut self, operation: Operation<'_>) -> u32 {
         assert!(self.takes_operations(), "the batch holds commands that are not wrapped as operations");
         self.holds_operations = true;
-        if operation.needs_level_2() || operation.is_level_2_record() {
-            self.exec_level = Level::LONG_MEMBERS.exec_level();
-        }
+
         self.framed(|bytes| bytes.extend_from_slice(operation.bytes()))
     }
 
@@ -275,12 +270,17 @@ impl BatchBuilder {
     pub fn finish(mut self, kind: Kind, origin: Origin) -> BatchBuf {
         assert!(self.count > 0 && self.count as usize <= BATCH_COMMANDS_MAX, "{} commands", self.count);
         assert!(self.bytes.len() <= BATCH_BYTES_MAX, "a batch of {} bytes", self.bytes.len());
-        assert_eq!(self.holds_operations, kind.level() > Kind::Commands.level(), "the body of {kind:?}");
+        assert_eq!(
+            self.holds_operations,
+            matches!(kind, Kind::Operations | Kind::Maintenance),
+            "the body of {kind:?}"
+        );
         let body = &self.bytes[HEADER_BYTES..];
         let header = Header {
             kind,
             schema: SCHEMA_ID,
-            exec_level: self.exec_level,
+            // The lowest that can run the batch. The leader raises it when it stamps the batch.
+            exec_level: if self.holds_operations { Level::MIN.exec_level() } else { 1 },
             flags: 0,
             key_id: 0,
             keyspace: match kind {

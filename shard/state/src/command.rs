@@ -287,12 +287,12 @@ pub enum Read<'a> {
     },
     /// WAIT: Bulk, the bytes of `Copies`. It looks at no row: the group answers it, not its state machine.
     Copies,
-    /// An operation that writes nothing. Only nodes at feature level 1 or higher can open it.
+    /// An operation that writes nothing.
     Operation {
         /// The operation.
         operation: Operation<'a>,
     },
-    /// Another read, in a database other than 0. Only nodes at feature level 1 or higher can open it.
+    /// Another read, in a database other than 0.
     /// Build it with [`Read::in_database`].
     InDatabase {
         /// The database.
@@ -344,13 +344,13 @@ pub enum Control<'a> {
     },
     /// Changes nothing. A new leader writes one.
     Nothing,
-    /// Changes the catalog. It needs feature level 1.
+    /// Changes the catalog.
     Catalog {
         /// The delta, as JSON.
         #[rkyv(with = Raw)]
         delta: &'a [u8],
     },
-    /// A step of a hand-over, alone in its entry. It needs feature level 1.
+    /// A step of a hand-over, alone in its entry.
     HandOver {
         /// The step, as JSON.
         #[rkyv(with = Raw)]
@@ -451,7 +451,7 @@ pub enum TypeFilter {
     /// A type without a variant. The first byte of the pattern is its number in a metadata row, and the
     /// rest is the glob. With any other pattern, no key matches.
     Other,
-    /// Hashes. Only nodes at feature level 1 or higher can open this variant and the later ones.
+    /// Hashes.
     Hash,
     /// Lists.
     List,

@@ -51,7 +51,7 @@ pub const CORES_MAX: u16 = 256;
 pub const PEERS_MAX: usize = 6;
 /// Voters of a group, replicas of a data group, and nodes that bootstrap a cluster together.
 pub const MEMBERS_MAX: usize = PEERS_MAX + 1;
-/// Nodes of a cluster. More than [`MEMBERS_MAX`] need feature level 1.
+/// Nodes of a cluster.
 pub const NODES_MAX: usize = 1_024;
 /// Voters of each system group in a [large](crate::members::Members::is_large) cluster.
 pub const SYSTEM_VOTERS: usize = 5;
@@ -190,7 +190,7 @@ pub const PAGE_DEAD_ROWS: u32 = 1_024;
 pub const PATTERN_BYTES_MAX: usize = 1 << 10;
 
 /// Bytes of a name that is part of a row key: that of a consumer or its group, or a short field or
-/// member. Longer fields and members have another stored form, which needs feature level 2.
+/// member. Longer fields and members have another stored form.
 pub const FIELD_BYTES_MAX: usize = KEY_BYTES_MAX;
 /// Bytes of the fields and values of one stream entry, which is one row.
 pub const STREAM_ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);

@@ -255,8 +255,8 @@ impl State {
 
     /// Records a flush of one database, or of all, in every range that the group owns.
     pub(crate) fn flush(&mut self, database: Option<u8>, at: Timestamp) {
-        // Only database 0 exists before that level, and older versions cannot read other marks.
-        let database = database.or((self.level() < Level::OPERATIONS).then_some(0));
+        // The entries of release 0.1 keep their results. It had only database 0.
+        let database = database.or((self.level() < Level::RELEASE_0_2).then_some(0));
         for (first, last) in self.spans().collect::<Vec<_>>() {
             self.marks.push(Mark { at, database, first, last });
         }

@@ -106,7 +106,7 @@ impl Opener for RealNode {
 /// Clients may come when every group leads and serves.
 fn until_ready(mut host: SimHost<TimedCore>) -> Opening<TimedCore> {
     let halted = |host: &mut SimHost<TimedCore>| host.disk_mut().is_some_and(|disk| disk.halted());
-    let serves = |host: &SimHost<TimedCore>| host.machines().all(|core| core.core.owner().is_ready());
+    let serves = |host: &SimHost<TimedCore>| host.machines().all(|core| core.core.has_started());
     host.run_until(READY_MS_MAX, |host| {
         halted(host) || host.any_exit().is_some() || serves(host) || host.turns() > READY_TURNS_MAX
     });

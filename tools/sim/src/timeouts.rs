@@ -49,7 +49,7 @@ impl TimeoutChanger {
         }
         let value = (self.rng.u8(..3) > 0).then(|| self.rng.u64(setting.min..=TIMEOUT_MS_MAX));
         if let Some(node) = cluster.node_mut(self.rng.usize(..cluster.count())) {
-            // It is refused below feature level 2.
+            // A node that is starting refuses it.
             _ = node
                 .machine_mut(0)
                 .owner_mut()

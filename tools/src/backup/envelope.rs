@@ -49,7 +49,7 @@ pub(super) fn seal(
         body = [&key.wrapped().0[..], &body, &tag].concat();
     }
     let (flags, len) = (if keys.is_some() { FLAG_ENCRYPTED } else { 0 }, (HEADER_BYTES + body.len()) as u32);
-    let Level(version) = level.max(Level::OPERATIONS);
+    let Level(version) = level.max(Level::RELEASE_0_2);
     let whole =
         [&MAGIC[..], &version.to_le_bytes(), &flags.to_le_bytes(), &len.to_le_bytes(), &body].concat();
     let mut object = Vec::with_capacity(whole.len() + whole.len().div_ceil(BLOCK_BYTES) * CHECKSUM_BYTES);
@@ -97,7 +97,7 @@ fn check(name: &str, object: &[u8]) -> Result<Vec<u8>, String> {
 pub(super) fn open(name: &str, object: &[u8], keys: Option<&KeyRing>) -> Result<Opened, String> {
     let mut whole = check(name, object)?;
     let [version, flags] = [8, 10].map(|at| u16::from_le_bytes([whole[at], whole[at + 1]]));
-    if !(Level::OPERATIONS..=Level::OWN).contains(&Level(version)) || flags & !FLAG_ENCRYPTED != 0 {
+    if !(Level::RELEASE_0_2..=Level::OWN).contains(&Level(version)) || flags & !FLAG_ENCRYPTED != 0 {
         return Err(format!(
             "has format version {version}, flags {flags}: use the pinionctl that wrote it, or a newer one"
         ));

@@ -157,7 +157,7 @@ impl Repository {
 
     /// Stores an object, and returns its size.
     pub fn put(&self, name: &str, contents: &[u8]) -> Result<u64, String> {
-        self.put_at(Level::OPERATIONS, name, contents)
+        self.put_at(Level::RELEASE_0_2, name, contents)
     }
 
     /// Stores an object that programs without a feature level refuse.

@@ -149,7 +149,7 @@ impl Source {
 
     /// The feature level in force. Release 0.2 does not report it.
     fn level(&mut self) -> Result<Level, String> {
-        let Some(text) = self.info("server", "feature_level")? else { return Ok(Level::OPERATIONS) };
+        let Some(text) = self.info("server", "feature_level")? else { return Ok(Level::RELEASE_0_2) };
         let level = text.parse().ok().map(Level).filter(|level| *level <= Level::OWN);
         level.ok_or_else(|| self.unexpected())
     }

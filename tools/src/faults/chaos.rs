@@ -96,8 +96,7 @@ impl fmt::Display for Report {
 /// What clients share.
 struct Shared<'a> {
     site: &'a Site,
-    /// Whether some registers and counters are hash fields. Release 0.1 has only strings.
-    uses_hashes: bool,
+
     begun: Instant,
     next_value: AtomicU64,
     over: AtomicBool,
@@ -130,13 +129,8 @@ pub fn run(options: &Options) -> Result<Report, String> {
         || reshape::beside(&site, options.seed, || plan.carry_out(Duration::from_secs(options.seconds)));
     let all = || 0..site.servers.len();
     let work = || workloads::run(&site, all(), options.seed, breaking);
-    let ((((_running, faults), jobs), workloads), report) = run_clients(
-        Shared { uses_hashes: true, ..Shared::new(&site) },
-        options.clients,
-        options.seed,
-        all(),
-        work,
-    )?;
+    let ((((_running, faults), jobs), workloads), report) =
+        run_clients(Shared::new(&site), options.clients, options.seed, all(), work)?;
     Ok(Report { faults, jobs, workloads, ..report })
 }
 
@@ -222,7 +216,7 @@ impl<'a> Shared<'a> {
     fn new(site: &'a Site) -> Self {
         Self {
             site,
-            uses_hashes: false,
+
             begun: Instant::now(),
             next_value: AtomicU64::new(1),
             over: AtomicBool::new(false),
@@ -278,8 +272,8 @@ impl<'a> Shared<'a> {
     /// A string command on a register or counter, or its counterpart for a field of a small or a large hash.
     fn command(&self, name: &str, kind: &str, key: usize) -> String {
         match key % 4 {
-            1 if self.uses_hashes => format!("H{name} small:{key} {kind}"),
-            3 if self.uses_hashes => format!("H{name} large:{key} {kind:-<LONG_FIELD_BYTES$}"),
+            1 => format!("H{name} small:{key} {kind}"),
+            3 => format!("H{name} large:{key} {kind:-<LONG_FIELD_BYTES$}"),
             _ => format!("{name} {kind}:{key}"),
         }
     }

@@ -5,7 +5,7 @@
 //! | `stores` | data directories of release 0.1 open whole | `stores/` |
 //! | `recorded` | so do the data directories and backups of later releases | `stores/` |
 //! | `digests` | a replay of their logs writes the same bytes | `digests/` |
-//! | `upgrade` | a cluster upgrades one node at a time | none |
+//! | `upgrade` | a running cluster of each release upgrades | none |
 //! | `surface` | commands, flags, settings, routes, metrics and output fields remain | `surface/` |
 
 mod digests;

@@ -30,7 +30,7 @@ impl Program for Peekable {
 }
 
 impl Job {
-    /// It declares its keys only once it needs locks. It needs feature level 2.
+    /// It declares its keys only once it needs locks.
     pub fn of_peekable(read: Peekable) -> Self {
         let bytes = read.keys().map(|key| key.len() + KEY_BYTES).sum();
         Self { program: Rc::new(read), declared: Footprint::default(), is_shared: true, bytes }

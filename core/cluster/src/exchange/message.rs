@@ -191,7 +191,7 @@ pub enum Item<'a> {
         /// The reply.
         reply: Reply<'a>,
     },
-    /// A blocking request, or its end. Other nodes know it from feature level 1 on.
+    /// A blocking request, or its end.
     Parking {
         /// The group that holds the request.
         group: GroupId,

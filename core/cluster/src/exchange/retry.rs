@@ -43,8 +43,8 @@ struct Terms {
     session: u128,
     now: Mono,
     timeout_ms: u64,
-    /// The deadline of a new identity. `None` below feature level 1, where there are none.
-    deadline_ms: Option<u64>,
+    /// The deadline of a new identity.
+    deadline_ms: u64,
     /// How long a group has no slots before it is retired.
     linger_ms: u64,
     /// The version of the routes that the core had before it read `now`.
@@ -202,13 +202,13 @@ impl<W: Recipient> Retries<W> {
     }
 
     /// A new identity for the attempts of a blocking request.
-    pub fn identify_attempts(&mut self, group: GroupId) -> Option<Identity> {
-        let deadline_ms = self.terms.deadline_ms?;
+    pub fn identify_attempts(&mut self, group: GroupId) -> Identity {
+        let deadline_ms = self.terms.deadline_ms;
         self.last_blocking += 1;
         let (session, number) = (self.terms.session, self.last_blocking);
         let received = self.received.get_mut(&group).and_then(Vec::pop);
         let distance = received.and_then(|received| u32::try_from(number - received).ok()).unwrap_or(0);
-        Some(Identity { session, role: Role::Attempt, number, distance, deadline_ms })
+        Identity { session, role: Role::Attempt, number, distance, deadline_ms }
     }
 
     /// Notes that a blocking request has its reply. The next one tells the group.

@@ -37,9 +37,6 @@ impl Cluster {
                 .need_of(gone, is_running)
                 .filter(|_| is_running || change != Change::RemoveLost(gone))
         });
-        // The level rises by itself, unless a member is known to lack it.
-        let level_may_rise = owner.cluster_members().level < Level::OPERATIONS
-            && peering.links.may_all_have(Level::OPERATIONS);
         let changed = match change {
             Change::Join(Some(gone)) if is_there(&NodeId(gone)) => {
                 Err(format!("node {gone:012x} is still running: only a lost node can be replaced"))
@@ -52,15 +49,11 @@ impl Cluster {
             )),
             _ if let Some(why) = objects_at_risk => Err(why),
             Change::Join(gone) => {
-                match owner.check_level(level).and_then(|()| owner.admit(node, gone.map(NodeId))) {
-                    Err(Unchanged::FullAtLevel) if level_may_rise => Ok(()),
-                    admitted => admitted.or_else(refusal),
-                }
+                owner.check_level(level).and_then(|()| owner.admit(node, gone.map(NodeId))).or_else(refusal)
             }
-            Change::JoinAsReader => match owner.check_level(level).and_then(|()| owner.admit_reader(node)) {
-                Err(Unchanged::Readers) if level_may_rise => Ok(()),
-                admitted => admitted.or_else(refusal),
-            },
+            Change::JoinAsReader => {
+                owner.check_level(level).and_then(|()| owner.admit_reader(node)).or_else(refusal)
+            }
             Change::Remove(gone) | Change::RemoveLost(gone) => owner.dismiss(NodeId(gone)).or_else(refusal),
         };
         peering.links.answer_change(remote_requester, changed.err().as_deref());

@@ -9,13 +9,10 @@ use pinion_shard::cluster_view::ClusterView;
 use pinion_state::Layout;
 use pinion_state::catalog::settings::Setting;
 use pinion_state::limits::{MEMBERS_MAX, REPLICATION_FACTOR};
-use pinion_state::members::Level;
 use tokio::sync::{mpsc, oneshot};
 
 /// The reads of backups that wait for that thread.
 const FETCHES_MAX: usize = 16;
-/// From this level on, the files get new keys after a rotation.
-const REKEYING: Level = Level(2);
 
 pub(crate) type Fetched = Result<Bytes, String>;
 /// A backup's request for some bytes of the file of a blob.
@@ -112,9 +109,9 @@ impl Objects {
         }
     }
 
-    /// The last such id, or `pending`. `None` without an S3 gateway, and below the feature level that it needs.
+    /// The last such id, or `pending`. `None` without an S3 gateway.
     pub fn rekeyed(&self) -> Option<String> {
-        let store = self.0.get().filter(|store| store.cluster_view.level() >= REKEYING)?;
+        let store = self.0.get()?;
         store.rekeyed.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use pinion_io::Mono;
-use pinion_protocol::handshake::{Handshake, PROTOCOL_OF_COPIES};
+use pinion_protocol::handshake::Handshake;
 use pinion_shard::Groups;
 use pinion_state::{CoreId, NodeId};
 use pinion_wal::{GroupId, Term};
@@ -140,12 +140,6 @@ impl Peering {
     /// How many other nodes have every write that was answered, at least.
     pub fn copies(&self) -> usize {
         self.led().iter().map(|place| place.led.copies()).min().unwrap_or(0)
-    }
-
-    /// Whether the leader of the data group in `place` knows what WAIT asks.
-    pub fn tells_copies(&self, place: usize) -> bool {
-        let Some(away) = self.led.get(place).and_then(|place| place.away) else { return true };
-        self.links.handshake_at(away).is_some_and(|handshake| handshake.protocol >= PROTOCOL_OF_COPIES)
     }
 
     /// What the other members said of themselves, as far as they were ever reached.

@@ -8,7 +8,7 @@ use pinion_state::{
 
 use super::*;
 use crate::acl::Users;
-use crate::{Crossing, Databases, Keyed, KeyedKind, Local, Report, TABLE, crossing};
+use crate::{Databases, Keyed, KeyedKind, Local, Report, TABLE};
 
 /// Resolves one inline request and hands it to `with`.
 fn resolved<R>(line: &str, with: impl FnOnce(Result<(CommandId, Action<'_>), CommandError<'_>>) -> R) -> R {
@@ -187,15 +187,10 @@ fn several_keys() {
         let pairs = List::new(&items);
         assert_eq!(keyed.write(pairs), Some(Command::MSet { pairs, only_new: false }));
         assert_eq!(keyed.read(pairs), None);
-        assert!(matches!(crossing(&keyed, 8), Err(CommandError::CrossSlot)));
-        assert_eq!(crossing(&keyed, 1).expect("one group"), Crossing::Many);
     });
-    keyed("msetnx {a}1 1 {a}2 2", &|keyed| {
-        assert_eq!(crossing(&keyed, 8).expect("one slot"), Crossing::One(Key::new(b"a").slot()));
-    });
+
     keyed("mget a b a", &|keyed| {
         assert_eq!(keyed.len(), 3);
-        assert_eq!(crossing(&keyed, 8).expect("it is split"), Crossing::Many);
         let keys = List::new(&[b"a"]);
         assert_eq!(keyed.read(keys), Some(Read::MGet { keys }));
     });
@@ -209,7 +204,6 @@ fn several_keys() {
         let items = List::new(&items);
         let write = Command::Transfer { keys: items, replace: true, remove: true };
         assert_eq!(keyed.write(items), Some(write));
-        assert!(crossing(&keyed, 2).is_err() && crossing(&keyed, 1).is_ok());
     });
     keyed("copy a b DB 0 Replace", &|keyed| {
         assert_eq!((keyed.kind, keyed.len()), (KeyedKind::Copy { replace: true }, 2));

@@ -14,7 +14,7 @@ use super::Blobs;
 use super::peer::Verb;
 use super::roster::POLL_MS;
 
-/// A probe deletes this blob, which never exists. That reaches the disk, and release 0.2 answers it too.
+/// A probe deletes this blob, which never exists. That reaches the disk.
 pub(super) const PROBE_ID: u128 = 0;
 /// The answer to a probe from a node that cannot write. All other nodes answer with no bytes.
 const FULL: &[u8] = b"full";

@@ -37,7 +37,7 @@ pub(super) enum Verb {
     Confirm = 3,
     /// Deletes the whole file.
     Delete = 4,
-    /// Checks that the file exists. Only a node that has said that it is full is asked, so never release 0.2.
+    /// Checks that the file exists. Only a node that has said that it is full is asked.
     Find = 5,
 }
 

@@ -284,13 +284,6 @@ impl TableRequest {
 }
 
 impl DynamoDb {
-    fn check_level(&self, table: &Table) -> Result<()> {
-        if table.pricing.is_default() && table.indexes.iter().all(|index| index.pricing.is_default()) {
-            return Ok(());
-        }
-        self.require_level_2("Setting TableClass, WarmThroughput or OnDemandThroughput")
-    }
-
     pub(super) async fn create_table(&self, caller: &Caller, request: TableRequest) -> Result<Json> {
         let name = authorize(caller, Right::Manage, &request.table_name)?;
         request.check()?;
@@ -337,8 +330,8 @@ impl DynamoDb {
                 .all(|defined| table.attributes().any(|used| used == defined)),
             "AttributeDefinitions has an attribute that is in no KeySchema"
         );
-        self.check_level(&table)?;
-        let tags = self.new_tags(&request.tags)?;
+
+        let tags = super::tags::new_tags(&request.tags)?;
         let is_full = self.catalog.names().await?.len() >= TABLES_MAX;
         let create = async |transaction: &mut Transaction| {
             if catalog::find(transaction, &table.name).await?.is_some() {
@@ -395,7 +388,8 @@ impl DynamoDb {
         }
         let update = |transaction: &mut Transaction, table: &mut Table| {
             request.update(transaction, table)?;
-            self.check_level(table).map(|()| catalog::publish(transaction, table))
+            catalog::publish(transaction, table);
+            Ok(())
         };
         let table = Rc::new(self.change(caller, &request.table_name, update).await?);
         Ok(json!({ "TableDescription": description(&table, "ACTIVE", &self.counts(&table).await) }))

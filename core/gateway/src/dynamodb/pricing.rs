@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 const WARM_READ_UNITS: u64 = 12_000;
 const WARM_WRITE_UNITS: u64 = 4_000;
 
-/// Those of a table or a global index. Release 0.2 would drop them, so all are `None` below feature level 2.
+/// Those of a table or a global index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pricing {

@@ -58,15 +58,12 @@ pub fn stage(transaction: &mut Transaction, table: &Table, tags: &Tags) {
     }
 }
 
-impl DynamoDb {
-    /// Checks the tags that a request adds.
-    pub(super) fn new_tags(&self, tags: &[Tag]) -> Result<Tags> {
-        if !tags.is_empty() {
-            self.require_level_2("Tagging")?;
-        }
-        checked(tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())))
-    }
+/// Checks the tags that a request adds.
+pub(super) fn new_tags(tags: &[Tag]) -> Result<Tags> {
+    checked(tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())))
+}
 
+impl DynamoDb {
     async fn change_tags(&self, name: &str, change: impl Fn(&mut Tags)) -> Result<Json> {
         let work = async |transaction: &mut Transaction| {
             let (table, mut tags) = read(transaction, name).await?;
@@ -79,7 +76,7 @@ impl DynamoDb {
 
     pub(super) async fn tag_resource(&self, caller: &Caller, request: TagResource) -> Result<Json> {
         let name = authorize(caller, Right::Manage, &request.resource_arn)?;
-        let added = self.new_tags(&request.tags)?;
+        let added = new_tags(&request.tags)?;
         self.change_tags(&name, |tags| tags.extend(added.clone())).await
     }
 

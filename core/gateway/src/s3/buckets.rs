@@ -88,7 +88,7 @@ impl S3 {
         root.only(&["LocationConstraint", "Tags"])?;
         root.children.retain(|child| child.name == "Tags" && !child.children.is_empty());
         let Some(set) = root.children.first_mut() else { return Ok(None) };
-        self.require_level_2("Tagging")?;
+
         "TagSet".clone_into(&mut set.name);
         TAGS.value_of(&root).map(Some)
     }

@@ -76,7 +76,7 @@ impl S3 {
         let ((from, key), headers) = (source_of(request)?, request.stored_headers()?);
         let replaces = request.choice("x-amz-metadata-directive", &["COPY", "REPLACE"])? == Some("REPLACE");
         let tags = match request.choice("x-amz-tagging-directive", &["COPY", "REPLACE"])? {
-            Some("REPLACE") => Some(self.new_tags(request)?),
+            Some("REPLACE") => Some(super::tags::new_tags(request)?),
             _ => None,
         };
         let algorithm = Algorithm::named(request, "x-amz-checksum-algorithm")?;

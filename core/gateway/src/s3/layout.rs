@@ -23,7 +23,7 @@ pub const UPLOAD: u8 = b'u';
 
 pub type Headers = BTreeMap<String, Vec<u8>>;
 
-/// The last field of a record. It takes no bytes while it is empty, so release 0.2 can read an untagged object.
+/// The last field of a record. It takes no bytes while it is empty, as in the records of release 0.2.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectTags(pub Tags);
 

@@ -184,8 +184,14 @@ impl S3 {
         // The uploads of a key are listed in the order of their ids.
         let created_ms = self.store.now_ms();
         let id = (u128::from(created_ms) << 80) | (u128::from_le_bytes(self.store.random()) >> 48);
-        let upload =
-            Upload { id, created_ms, algorithm, is_composite, headers, tags: self.new_tags(request)? };
+        let upload = Upload {
+            id,
+            created_ms,
+            algorithm,
+            is_composite,
+            headers,
+            tags: super::tags::new_tags(request)?,
+        };
         let end_ms = Cell::new(0);
         let create = async |bucket| {
             end_ms.set(upload_end_ms(&self.find_rules(bucket).await?.0, &request.key, created_ms));

@@ -17,7 +17,7 @@ use super::layout::{ID_BYTES, OBJECT, Object, PART, Part, after, decoded, key_of
 use crate::blobs::{Blob, release};
 use crate::codec::{decode, encode, stored, unreadable};
 use crate::ordered::KEY;
-use crate::store::{Error, LEVEL_2, Range, Transaction};
+use crate::store::{Error, Range, Transaction};
 
 const KEYS: &[u8] = b"s3:keys";
 /// The id of a node follows it. The value is the id of the node's encryption key.
@@ -68,7 +68,7 @@ impl S3 {
     /// Records this node's key, and takes a step if one is due. Returns whether more work may be due.
     async fn rekey_once(&self) -> Result<bool, Error> {
         let (own, cluster) = (self.blobs.node(), self.blobs.cluster());
-        let Some(view) = cluster.view().filter(|_| self.store.feature_level() >= LEVEL_2) else {
+        let Some(view) = cluster.view() else {
             return Ok(false);
         };
         let key = cluster.encryption_key().unwrap_or_else(|| PLAINTEXT.to_owned());

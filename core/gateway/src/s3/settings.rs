@@ -14,7 +14,7 @@ use super::request::Request;
 use super::xml::{Element, Xml};
 use super::{S3, cors, tags};
 use crate::codec::{decode, encode};
-use crate::store::{LEVEL_2, NEEDS_LEVEL_2, Transaction};
+use crate::store::Transaction;
 
 /// The first byte of the name of a document.
 pub const DOCUMENT: u8 = b'd';
@@ -103,13 +103,6 @@ impl Setting {
 }
 
 impl S3 {
-    pub(super) fn require_level_2(&self, feature: &str) -> Result<()> {
-        if self.store.feature_level() >= LEVEL_2 {
-            return Ok(());
-        }
-        Err(Code::NotImplemented.with(format!("{feature} {NEEDS_LEVEL_2}")))
-    }
-
     /// The value of a setting's record.
     pub(super) async fn find_setting(&self, setting: &Setting, bucket: u128) -> Result<Option<Vec<u8>>> {
         Ok(self.store.get(setting.key, &record_name(DOCUMENT, bucket)).await?)
@@ -148,7 +141,6 @@ impl S3 {
         setting: &Setting,
         payload: Payload<'_>,
     ) -> Result<Reply> {
-        self.require_level_2(setting.root)?;
         let (body, _held) = payload.buffer(&self.memory).await?;
         let value = setting.value_of(&Element::parse(&body, setting.root)?)?;
         self.change_setting(request, setting, Some(value)).await.map(|()| Reply::default())

@@ -49,28 +49,21 @@ pub fn header_of(xml: &str) -> Result<String> {
     Ok(Vec::from_iter(tags.iter().map(|(key, value)| escape(key) + "=" + &escape(value))).join("&"))
 }
 
+/// The tags in the header of a request that makes an object.
+pub(super) fn new_tags(request: &Request) -> Result<ObjectTags> {
+    let text = request.header("x-amz-tagging").unwrap_or_default().replace('+', " ");
+    let pair = |pair: &str| {
+        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let pair = unescape(key).ok().zip(unescape(value).ok());
+        pair.ok_or_else(|| Code::InvalidTag.with("x-amz-tagging must be URL-encoded UTF-8"))
+    };
+    Ok(ObjectTags(checked(
+        text.split('&').filter(|pair| !pair.is_empty()).map(pair).collect(),
+        OBJECT_TAGS_MAX,
+    )?))
+}
+
 impl S3 {
-    fn storable(&self, tags: Tags) -> Result<ObjectTags> {
-        if !tags.is_empty() {
-            self.require_level_2("Tagging")?;
-        }
-        Ok(ObjectTags(tags))
-    }
-
-    /// The tags in the header of a request that makes an object.
-    pub(super) fn new_tags(&self, request: &Request) -> Result<ObjectTags> {
-        let text = request.header("x-amz-tagging").unwrap_or_default().replace('+', " ");
-        let pair = |pair: &str| {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let pair = unescape(key).ok().zip(unescape(value).ok());
-            pair.ok_or_else(|| Code::InvalidTag.with("x-amz-tagging must be URL-encoded UTF-8"))
-        };
-        self.storable(checked(
-            text.split('&').filter(|pair| !pair.is_empty()).map(pair).collect(),
-            OBJECT_TAGS_MAX,
-        )?)
-    }
-
     pub(super) async fn get_object_tags(&self, request: &Request) -> Result<Reply> {
         let object = self.open_object(request, &request.bucket, &request.key).await?;
         let tags =
@@ -94,9 +87,7 @@ impl S3 {
 
     pub(super) async fn put_object_tags(&self, request: &Request, payload: Payload<'_>) -> Result<Reply> {
         let (body, _held) = payload.buffer(&self.memory).await?;
-        self.set_object_tags(request, self.storable(of_object_document(&body)?)?)
-            .await
-            .map(|()| Reply::default())
+        self.set_object_tags(request, ObjectTags(of_object_document(&body)?)).await.map(|()| Reply::default())
     }
 
     pub(super) async fn delete_object_tags(&self, request: &Request) -> Result<Reply> {

@@ -112,7 +112,7 @@ impl S3 {
     }
 
     pub(super) async fn put_object(&self, request: &Request, mut payload: Payload<'_>) -> Result<Reply> {
-        let (headers, tags) = (request.stored_headers()?, self.new_tags(request)?);
+        let (headers, tags) = (request.stored_headers()?, super::tags::new_tags(request)?);
         let is_inline = payload.size.is_some_and(|size| size <= INLINE_BYTES_MAX as u64);
         // A blob can be claimed only once, so its commit cannot be tried with a cached id.
         let bucket = if is_inline { None } else { Some(self.prepare(request).await?) };

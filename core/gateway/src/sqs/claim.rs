@@ -141,7 +141,7 @@ impl ClaimStep<'_> {
         let (now, retention_ms) = (self.edit.now, self.edit.open.settings.retention_s * 1000);
         let mut entries = before.unit.held.clone();
         // A sender leaves a delayed message in the inbox.
-        if self.edit.due_ms(&before.unit) > now.wall_ms {
+        if before.unit.due_ms() > now.wall_ms {
             return self.edit.replace(before, before.unit.clone()).await.map(|()| true);
         }
         for (_, value) in waiting {

@@ -147,6 +147,11 @@ stored! {
 }
 
 impl Unit {
+    /// When it can deliver again: when its first message is visible.
+    pub fn due_ms(&self) -> u64 {
+        self.held.first().map_or(0, |entry| entry.due.wall_ms)
+    }
+
     /// Whether a receipt handle can refer to it.
     pub fn is_received(&self) -> bool {
         self.held.iter().any(|entry| entry.receives > 0)

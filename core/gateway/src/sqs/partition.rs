@@ -22,7 +22,7 @@ use super::layout::{
     GROUP, HEAD, Head, INBOX, OPEN_SEGMENT, Placed, Queue, REVISION, TIMER, UNIT, Unit, by_id, by_number,
     partition_key,
 };
-use crate::store::{LEVEL_2, Range, Record, RequestStep};
+use crate::store::{Range, Record, RequestStep};
 
 /// A request gives up after this many conflicts.
 const ATTEMPTS_MAX: u32 = 48;
@@ -187,14 +187,6 @@ impl<'a> Edit<'a> {
         place
     }
 
-    /// When a unit can deliver again: when its first message is visible.
-    ///
-    /// Release 0.2 waits for all messages of a group, and its scan would stop at a timer that is earlier.
-    pub fn due_ms(&self, unit: &Unit) -> u64 {
-        let awaited = if self.sqs.store.feature_level() >= LEVEL_2 { 1 } else { unit.held.len() };
-        unit.held.iter().take(awaited).map(|entry| entry.due.wall_ms).max().unwrap_or(0)
-    }
-
     /// Replaces a unit, and files it by its due time. A unit without messages is removed.
     pub async fn replace(&mut self, before: &Placed, unit: Unit) -> Result<()> {
         self.expect_value(&before.place, &before.unit);
@@ -213,14 +205,14 @@ impl<'a> Edit<'a> {
                 return Ok(());
             }
         }
-        let place = match self.due_ms(&unit) {
+        let place = match unit.due_ms() {
             due_ms if due_ms <= self.now.wall_ms => self.append(&unit),
             due_ms => {
                 self.head.version += 1;
                 self.head.timers_from_ms = self.head.timers_from_ms.min(due_ms);
                 self.head.timers_to_ms = self.head.timers_to_ms.max(due_ms);
                 // Long polls know the earlier due time, and wake up then.
-                if due_ms < self.due_ms(&before.unit) {
+                if due_ms < before.unit.due_ms() {
                     self.wake();
                 }
                 let place = by_id(&by_number(TIMER, due_ms), unit.id);

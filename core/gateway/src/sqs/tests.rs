@@ -113,10 +113,6 @@ impl Host for Machine {
         })
     }
 
-    fn feature_level(&self) -> u16 {
-        self.cluster.memory.feature_level()
-    }
-
     fn pool(&self) -> crate::pool::Pool {
         self.cluster.memory.pool()
     }

@@ -146,10 +146,6 @@ impl Host for CoreHost {
         self.turns.clone()
     }
 
-    fn feature_level(&self) -> u16 {
-        self.cluster_view.level().0
-    }
-
     #[expect(clippy::disallowed_methods, reason = "this is the host of a gateway")]
     fn now_ms(&self) -> u64 {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)

@@ -14,11 +14,10 @@ use pinion_command::{CommandError, CommandId, Report, debug_help};
 use pinion_config::DebugAccess;
 use pinion_protocol::resp::{Encoder, Protocol, Request, parse_i64};
 use pinion_runtime::ConnId;
+use pinion_state::Key;
 use pinion_state::limits::KEY_BYTES_MAX;
-use pinion_state::members::Level;
 use pinion_state::operation::Encode;
 use pinion_state::operation::payload::Describe;
-use pinion_state::{Key, Read};
 
 use super::Context;
 use crate::connection::gathering::Report as Kind;
@@ -35,11 +34,6 @@ const NO_SUCH_TYPE: CommandError<'static> = CommandError::Text(
 const SLEEP_MILLIS_MAX: f64 = 86_400_000.0;
 
 impl Context<'_> {
-    /// Whether the cluster is below feature level 1. DUMP and DEBUG OBJECT are then sent as a GET.
-    pub fn has_only_strings(&self) -> bool {
-        self.owner.cluster_members().level < Level::OPERATIONS
-    }
-
     pub fn debug(&mut self, conn: ConnId, command: CommandId, request: Request<'_>) {
         if !self.may_debug(conn) {
             return self.connections.refuse(conn, &REFUSED);
@@ -69,17 +63,7 @@ impl Context<'_> {
             (b"object", 3) => {
                 let key = Key::new(request.arg(2));
                 let waiter = self.connections.take_place(conn, command);
-                if self.has_only_strings() {
-                    let route = self.cluster.routes.of_key(&key);
-                    self.sender().read(conn, route, &Read::Get { key }, waiter);
-                } else {
-                    self.sender().operation(
-                        conn,
-                        key.slot(),
-                        Describe { key }.encode().as_operation(),
-                        waiter,
-                    );
-                }
+                self.sender().operation(conn, key.slot(), Describe { key }.encode().as_operation(), waiter);
             }
             (b"error", 3) => {
                 self.connections.answer(conn, |encoder| encoder.error(request.arg(2)));

@@ -1,19 +1,14 @@
 //! PINION KEYVIZ: the load that this node or all nodes served, by time and slot, with the hottest keys.
 
 use pinion_cluster::exchange::message::Subject;
-use pinion_command::{CommandError, CommandId, Grid};
+use pinion_command::{CommandId, Grid};
 use pinion_protocol::resp::Encoder;
 use pinion_runtime::ConnId;
 use pinion_shard::traffic::HeatMap;
-use pinion_state::members::Level;
 
 use super::Context;
 use crate::connection::gathering::Report as Kind;
 use crate::pubsub::load::encode_heat_map;
-
-const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
-    "TRYAGAIN the load of all nodes needs feature level 2: upgrade every node, or ask each one by itself",
-);
 
 impl Context<'_> {
     pub(super) fn ask_heat_map(&mut self, conn: ConnId, command: CommandId, grid: Grid) {
@@ -22,13 +17,8 @@ impl Context<'_> {
     }
 
     pub(super) fn ask_heat_maps_of_all(&mut self, conn: ConnId, grid: Grid) {
-        match Some(self.owner.cluster_members()).filter(|members| members.level >= Level::LOAD_QUERIES) {
-            Some(members) => {
-                let nodes = members.all().count() as u64;
-                self.bus().ask_load(conn, grid, nodes);
-            }
-            None => self.connections.refuse(conn, &LEVEL_TOO_LOW),
-        }
+        let nodes = self.owner.cluster_members().all().count() as u64;
+        self.bus().ask_load(conn, grid, nodes);
     }
 
     pub(super) fn describe_heat_map(&self, detail: &[u8], out: &mut Vec<u8>) {

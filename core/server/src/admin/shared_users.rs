@@ -16,7 +16,6 @@ use pinion_runtime::ConnId;
 use pinion_state::catalog::accounts::{
     ACCOUNT_BYTES_MAX, ACCOUNT_LEASE_MS, Accounts, EDIT_RETRY_MS, Edit, Files, Outcome,
 };
-use pinion_state::members::Level;
 
 use super::Context;
 use crate::connection::gathering::{Report, Shape};
@@ -28,9 +27,6 @@ const POLL_MS: u64 = 2;
 
 const TOO_MANY: CommandError<'static> =
     CommandError::Text("TRYAGAIN too many changes of users wait: try again later");
-const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
-    "TRYAGAIN shared users need feature level 2: the cluster enables it once every node is running and upgraded",
-);
 const NOT_SENT: &str =
     "TRYAGAIN the users were not changed: group 0 does not answer. See `pinionctl cluster status`";
 const REVOKED: &str = "NOPERM this user has lost the right to change users while the command waited";
@@ -243,8 +239,6 @@ impl Context<'_> {
         } else if request.len() > 3 || !request.arg(2).eq_ignore_ascii_case(b"share") {
             self.connections
                 .refuse(conn, &CommandError::Text("ERR PINION USERS takes SHARE, or no argument"));
-        } else if cluster_view.level() < Level::ACCOUNTS {
-            self.connections.refuse(conn, &LEVEL_TOO_LOW);
         } else {
             self.change_shared_users(conn, command, Change::Share);
         }
@@ -262,7 +256,7 @@ impl Context<'_> {
             self.access.users.published().update(installed).expect("it cannot fail");
             groups.note_accounts_installed(accounts.version);
             self.refresh_users();
-        } else if cluster_view.level() >= Level::ACCOUNTS && self.state.shared_users.next_proposal <= now {
+        } else if self.state.shared_users.next_proposal <= now {
             self.state.shared_users.next_proposal = now.plus_millis(EDIT_RETRY_MS);
             let changes = shared::first_accounts(&self.access.users, &cluster_view.accounts.files());
             groups.edit_accounts(Edit { ticket: Some(ticket), changes, ..Edit::default() });

@@ -1,19 +1,14 @@
 //! Scatter-gather requests: replies that combine the replies of several groups or cores.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use pinion_cluster::routing::route::Routes;
-use pinion_cluster::waiter::Waiter;
 use pinion_command::transaction::{ReplyPlan, Watch};
 use pinion_command::{CommandId, Verdict, encode};
 use pinion_io::Mono;
 use pinion_protocol::resp::{Encoder, Protocol};
 use pinion_runtime::ConnId;
-use pinion_shard::cluster_view::ClusterView;
 use pinion_state::limits::{PAGE_BYTES_MAX, READ_BYTES_MAX};
-use pinion_state::members::Level;
-use pinion_state::operation::OperationBuf;
 use pinion_state::{Read, Reply, ReplyError, ScanPosition, Slot, TypeFilter};
 
 pub use super::report::Report;
@@ -24,14 +19,10 @@ use crate::connection::router::Committed;
 /// How the parts become one reply.
 #[derive(Debug)]
 pub enum Shape {
-    /// Numbers are added: DEL, EXISTS over several groups.
-    Sum,
     /// Whether the key is there decides how a request is refused.
     Judge(Verdict),
     /// Every part says OK: FLUSHALL.
     AllOk,
-    /// The elements of one array, in the order of the request: MGET over several groups.
-    Elements(Elements),
     /// A page of SCAN. When the group's last page came, the cursor goes on with the next range.
     Scan {
         /// The position of the next range; 0 when this is the last one.
@@ -61,15 +52,6 @@ pub enum Shape {
     Watch(Rc<Watch>),
     /// EXEC: the group's replies are merged with those of local commands.
     Exec(ReplyPlan),
-}
-
-/// An MGET or EXISTS that was split among groups below feature level 1.
-#[derive(Debug)]
-pub(crate) struct SplitRead {
-    /// Shows the level in force before any reply arrives that a transaction has affected.
-    pub cluster_view: Arc<ClusterView>,
-    pub database: u8,
-    pub operation: OperationBuf,
 }
 
 /// What a read of many pages needs when ranges change.
@@ -148,24 +130,6 @@ impl Random {
     }
 }
 
-/// The elements of an array as they arrive: encoded, with their places.
-#[derive(Debug, Default)]
-pub struct Elements {
-    bytes: Vec<u8>,
-    /// Per element of the reply: where it stands in `bytes`.
-    spans: Vec<(usize, usize)>,
-    /// Per part: which elements it gives, in its order.
-    positions: Vec<Vec<u32>>,
-}
-
-impl Elements {
-    /// `positions[part]` names the elements that a part gives, in its order.
-    #[must_use]
-    pub fn new(count: usize, positions: Vec<Vec<u32>>) -> Self {
-        Self { bytes: Vec::new(), spans: vec![(0, 0); count], positions }
-    }
-}
-
 /// One reply in the making.
 #[derive(Debug)]
 pub struct Gathering {
@@ -175,7 +139,7 @@ pub struct Gathering {
     pub place: SequenceNumber,
     /// Lets a SCAN go on with the next group.
     pub(crate) query: Option<ScanQuery>,
-    pub(crate) split_read: Option<Box<SplitRead>>,
+
     /// The EXEC that receives the reply, if this is an INFO inside MULTI.
     pub(crate) exec: Option<Box<Committed>>,
     /// Set if it is made of pages.
@@ -220,7 +184,7 @@ impl Gathering {
             conn,
             place,
             query: None,
-            split_read: None,
+
             exec: None,
             paging: None,
             command,
@@ -240,7 +204,6 @@ impl Gathering {
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         match &self.shape {
-            Shape::Elements(elements) => elements.bytes.len(),
             Shape::Cores(_) => self.answers.iter().map(|(_, bytes)| bytes.len()).sum(),
             _ => self.pages.len(),
         }
@@ -253,15 +216,6 @@ impl Gathering {
             self.shape,
             Shape::Scan { .. } | Shape::Keys { .. } | Shape::Random(_) | Shape::Slot { keys: Some(_), .. }
         )
-    }
-
-    /// How many elements a part has, if it was asked for so many.
-    #[must_use]
-    pub fn elements_of(&self, part: u32) -> Option<usize> {
-        match &self.shape {
-            Shape::Elements(elements) => elements.positions.get(part as usize).map(Vec::len),
-            _ => None,
-        }
     }
 
     /// What is read of a group from `cursor` on, `rows` rows at most, if it goes on with pages.
@@ -278,12 +232,6 @@ impl Gathering {
             }
             _ => Read::DbSize { cursor, count: rows },
         }
-    }
-
-    /// Takes a split read and the recipient of its reply, if transactions have begun meanwhile.
-    pub(crate) fn take_outdated_read(&mut self) -> Option<(Waiter, SplitRead)> {
-        let read = self.split_read.take_if(|read| read.cluster_view.level() >= Level::OPERATIONS)?;
-        Some((Waiter::Conn { conn: self.conn, place: self.place, command: self.command }, *read))
     }
 
     /// Whether a group has refused one of its pages for their epoch.
@@ -410,15 +358,9 @@ impl Gathering {
         self.part_is_there()
     }
 
-    /// Takes element `index` of a part that is an array or a page.
-    pub fn element(&mut self, part: u32, index: u32, reply: Reply<'_>) {
+    /// Takes the next element of a part that is an array or a page.
+    pub fn element(&mut self, part: u32, reply: Reply<'_>) {
         match &mut self.shape {
-            Shape::Elements(elements) => {
-                let at = elements.bytes.len();
-                encode(self.command, reply, &mut Encoder::new(&mut elements.bytes, self.protocol));
-                let position = elements.positions[part as usize][index as usize];
-                elements.spans[position as usize] = (at, elements.bytes.len() - at);
-            }
             Shape::Random(random) => {
                 let found = &mut random.parts[part as usize];
                 let at = self.pages.len();
@@ -448,7 +390,7 @@ impl Gathering {
             return encode(self.command, Reply::Error(error), encoder);
         }
         match &self.shape {
-            Shape::Sum | Shape::Count | Shape::Slot { keys: None, .. } => encoder.integer(self.sum),
+            Shape::Count | Shape::Slot { keys: None, .. } => encoder.integer(self.sum),
             Shape::Judge(verdict) => verdict.encode(self.sum > 0, encoder),
             Shape::AllOk | Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
             Shape::Exec(_) => unreachable!("its reply is translated"),
@@ -456,12 +398,6 @@ impl Gathering {
                 Some((at, end)) => encoder.raw(&self.pages[at..end]),
                 None => encoder.null(),
             },
-            Shape::Elements(elements) => {
-                encoder.array(elements.spans.len());
-                for &(at, len) in &elements.spans {
-                    encoder.raw(&elements.bytes[at..][..len]);
-                }
-            }
             Shape::Keys { .. } | Shape::Slot { .. } => {
                 encoder.array(self.page_items);
                 encoder.raw(&self.pages);
@@ -570,7 +506,7 @@ mod tests {
 
     #[test]
     fn numbers_are_added_and_the_first_error_wins() {
-        let mut sum = gathering(Shape::Sum, 3);
+        let mut sum = gathering(Shape::Count, 3);
         assert_eq!(sum.part(0, Reply::Int(2)), Step::Wait);
         assert_eq!(sum.part(0, Reply::Int(0)), Step::Wait);
         assert_eq!(sum.part(0, Reply::Int(5)), Step::Whole);
@@ -582,20 +518,9 @@ mod tests {
     }
 
     #[test]
-    fn elements_take_the_order_of_the_request() {
-        let mut elements = gathering(Shape::Elements(Elements::new(3, vec![vec![2, 0], vec![1]])), 2);
-        elements.element(1, 0, Reply::Nil);
-        assert_eq!(elements.part(0, Reply::Array(1)), Step::Wait);
-        elements.element(0, 0, Reply::Bulk(b"c"));
-        elements.element(0, 1, Reply::Bulk(b"a"));
-        assert_eq!(elements.part(0, Reply::Array(2)), Step::Whole);
-        assert_eq!(text(&elements), "*3\r\n$1\r\na\r\n$-1\r\n$1\r\nc\r\n");
-    }
-
-    #[test]
     fn a_scan_goes_on_with_the_next_range_and_a_count_with_the_next_page() {
         let mut scan = gathering(Shape::Scan { next_range: 77 << 9 }, 1);
-        scan.element(0, 0, Reply::Bulk(b"k"));
+        scan.element(0, Reply::Bulk(b"k"));
         assert_eq!(scan.part(0, Reply::Page { cursor: 0, count: 1 }), Step::Whole);
         assert_eq!(text(&scan), "*2\r\n$2\r\n77\r\n*1\r\n$1\r\nk\r\n");
         let mut count = gathering(Shape::Count, 2);
@@ -608,11 +533,11 @@ mod tests {
     #[test]
     fn keys_come_page_by_page_until_something_fails() {
         let mut keys = gathering(Shape::Keys { pattern: b"*".to_vec(), kind: TypeFilter::Any }, 2);
-        keys.element(0, 0, Reply::Bulk(b"a"));
+        keys.element(0, Reply::Bulk(b"a"));
         assert_eq!(keys.part(0, Reply::Page { cursor: 9, count: 1 }), Step::NextPage(9));
         let next = Read::Scan { cursor: 9, count: 5, pattern: b"*", kind: TypeFilter::Any };
         assert_eq!(keys.page(9, 5), next);
-        keys.element(0, 0, Reply::Bulk(b"b"));
+        keys.element(0, Reply::Bulk(b"b"));
         assert_eq!(keys.part(0, Reply::Page { cursor: 0, count: 1 }), Step::Wait);
         assert_eq!(keys.part(0, Reply::Page { cursor: 0, count: 0 }), Step::Whole);
         assert_eq!(text(&keys), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");

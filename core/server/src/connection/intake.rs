@@ -358,7 +358,7 @@ impl Connections {
     #[cold]
     fn release_long_line(&mut self) {
         self.router.forget_all_awaited();
-        if self.router.flights.retries().is_some_and(|retries| retries.can_rerun_reads()) {
+        if self.router.flights.retries().is_some() {
             self.intake.released = self.intake.long_line.len();
         }
     }

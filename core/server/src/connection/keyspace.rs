@@ -206,20 +206,15 @@ impl Sender<'_> {
         }
     }
 
-    /// FLUSHDB, or FLUSHALL if `is_all`. Each group flushes by itself.
-    pub fn flush(&mut self, conn: ConnId, command: CommandId, is_all: bool) {
+    /// FLUSHDB, or FLUSHALL if `is_all`, for a scope of at most one group. `place` is the index of its route.
+    pub fn flush(&mut self, conn: ConnId, command: CommandId, place: Option<usize>, is_all: bool) {
         if self.refuse_if_cut_off(conn) {
             return;
         }
-        let places: Vec<usize> = self.scope(conn).collect();
-        if places.is_empty() {
-            return self.connections.answer(conn, |encoder| encoder.ok());
-        }
-        let gathering = self.connections.gather(conn, command, Shape::AllOk, places.len());
-        for place in places {
-            let (route, waiter) =
-                (self.cluster.routes.groups()[place], Waiter::Part { gathering, part: place as u32 });
-            self.write_in(conn, route, is_all.then_some(ALL_DATABASES), &Command::FlushAll, waiter);
-        }
+        let Some(place) = place else { return self.connections.answer(conn, |encoder| encoder.ok()) };
+        let gathering = self.connections.gather(conn, command, Shape::AllOk, 1);
+        let (route, waiter) =
+            (self.cluster.routes.groups()[place], Waiter::Part { gathering, part: place as u32 });
+        self.write_in(conn, route, is_all.then_some(ALL_DATABASES), &Command::FlushAll, waiter);
     }
 }

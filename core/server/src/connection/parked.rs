@@ -399,8 +399,7 @@ impl Sender<'_> {
             (None, _) if may_send => {
                 if !client.is_in_doubt() && client.blocking.operation.as_operation().writes() {
                     let retries = router.flights.retries_mut();
-                    client.identity =
-                        retries.and_then(|retries| retries.identify_attempts(client.route.group));
+                    client.identity = retries.map(|retries| retries.identify_attempts(client.route.group));
                     client.identified_at = now;
                 }
                 let Client { place, command, identity, .. } = *client;

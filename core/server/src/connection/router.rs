@@ -47,7 +47,7 @@ use record::{LastTurn, Measured, Run};
 
 use super::allowance::Allowance;
 use super::conn::{Connection, Conns, LONG_BYTES, Passed, Sketch, order};
-use super::gathering::{Gatherings, SplitRead, Step};
+use super::gathering::{Gatherings, Step};
 use super::parked::{Outcome, Probed};
 use super::portion::Made;
 
@@ -136,8 +136,6 @@ pub struct ReplyRouter {
     pub(crate) coordinated: Vec<(u32, OwnedReply)>,
     /// The cores that should recall their requests from a group of this core.
     pub(crate) wanted_recalls: Vec<(CoreId, pinion_wal::GroupId)>,
-    /// Split reads that must run again as transactions.
-    pub(crate) outdated_reads: Vec<(ConnId, Waiter, SplitRead)>,
     /// The requests that came back because their routes were outdated.
     displaced: Displacements,
     streamed: streamed::StreamedReplies,
@@ -208,7 +206,7 @@ impl ReplyRouter {
             probed: Vec::new(),
             coordinated: Vec::new(),
             wanted_recalls: Vec::new(),
-            outdated_reads: Vec::new(),
+
             displaced: Displacements::default(),
             streamed: streamed::StreamedReplies::default(),
             counters: Counters::default(),
@@ -395,7 +393,7 @@ impl ReplyRouter {
             Waiter::Part { gathering, part } => {
                 let gathering = self.gatherings.get_mut(gathering);
                 let before = gathering.held_bytes();
-                gathering.element(part, open.next, reply);
+                gathering.element(part, reply);
                 self.gathered_bytes += gathering.held_bytes() - before;
             }
             Waiter::Census { .. }
@@ -546,12 +544,8 @@ impl ReplyRouter {
             }
             Step::Whole if self.displace_pages(gathering, flight) => {}
             Step::Whole => {
-                let mut whole = self.gatherings.remove(gathering);
+                let whole = self.gatherings.remove(gathering);
                 self.gathered_bytes -= whole.held_bytes();
-                if let Some((waiter, read)) = whole.take_outdated_read() {
-                    self.outdated_reads.push((whole.conn, waiter, read));
-                    return self.flights.release(flight);
-                }
                 self.fill_counted(whole.conn, whole.place, flight, |encoder| whole.encode(encoder));
             }
         }

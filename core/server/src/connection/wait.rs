@@ -175,7 +175,7 @@ impl Sender<'_> {
             let Census { groups, round, .. } = &mut self.connections.blocked.census;
             let asked = &mut groups.entry(route.group).or_default().asked;
             let is_due = lane(route.group) & lanes != 0 && asked.is_none();
-            if is_due && self.cluster.peering.as_ref().is_some_and(|peering| peering.tells_copies(place)) {
+            if is_due && self.cluster.peering.is_some() {
                 *asked = Some(*round);
                 let waiter = Waiter::Census { place: route.group.0 };
                 let flights = &mut self.connections.router.flights;

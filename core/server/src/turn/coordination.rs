@@ -4,13 +4,10 @@ use pinion_cluster::coordinator::{Finished, Job, Position, Rules};
 use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::transaction::Transaction;
-use pinion_command::{
-    Action, CommandError, CommandId, Keyed, KeyedKind, ScriptAsk, Span, TransactionAsk, encode,
-};
+use pinion_command::{Action, CommandError, CommandId, KeyedKind, ScriptAsk, Span, TransactionAsk, encode};
 use pinion_io::Mono;
 use pinion_io::task::Class;
 use pinion_runtime::ConnId;
-use pinion_state::members::Level;
 use pinion_state::operation::keyspace::Write;
 use pinion_state::operation::{Encode, OperationBuf};
 use pinion_state::part::reply_of;
@@ -20,7 +17,7 @@ use pinion_state::{ALL_DATABASES, Command, Keyspace, Read, Reply, ReplyError, Re
 use super::transaction::is_queued;
 use super::{Core, TASK_MICROS};
 use crate::connection::conn::{Connection, Fence};
-use crate::connection::gathering::SplitRead;
+
 use crate::connection::{DueAttempt, Flow};
 
 /// The most round trips to the groups of this core that the coordinator makes in one turn.
@@ -30,55 +27,7 @@ const PIPELINED_JOBS_MAX: usize = 512;
 /// The queued bytes of a core, beyond which no pipeline adds a job. Small memory budgets lower it.
 const PIPELINED_BYTES_MAX: usize = 16 << 20;
 
-const ISOLATED: CommandError<'static> =
-    CommandError::Text("TRYAGAIN this node cannot reach a majority of the cluster: try another node");
-
 impl Core {
-    /// Whether the commands that could always be split among groups run as transactions instead.
-    pub(super) fn has_transactions(&self) -> bool {
-        // A node that is joining does not know the level yet, and other nodes may run transactions.
-        let may_be_joining = self.cluster.peering.is_some() && self.check_level().is_ok();
-        may_be_joining || self.has_operations()
-    }
-
-    /// Refuses a write that would be split, if this node may have missed the start of transactions.
-    /// Returns whether it did.
-    fn refuse_split_write(&mut self, conn: ConnId) -> bool {
-        let is_isolated =
-            self.cluster.peering.as_ref().is_some_and(|peering| !peering.links.reaches_majority());
-        if is_isolated {
-            self.connections.refuse(conn, &ISOLATED);
-        }
-        is_isolated
-    }
-
-    /// Runs MGET, EXISTS or DEL in each group separately, because the cluster has no transactions yet.
-    #[cold]
-    pub(super) fn split(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) {
-        if keyed.kind.writes() && self.refuse_split_write(conn) {
-            return;
-        }
-        let gathering = self.sender().split(conn, command, keyed);
-        // Only a member keeps the later writes of a connection back until its reads are answered.
-        let may_repeat = !keyed.kind.writes() && self.cluster.peering.is_some();
-        if may_repeat {
-            let cluster_view = self.owner.cluster_view().clone();
-            let (database, operation) = (self.databases(conn).selected, keyed.operation());
-            let read = Box::new(SplitRead { cluster_view, database, operation });
-            self.connections.router.gatherings.get_mut(gathering).split_read = Some(read);
-        }
-    }
-
-    /// Runs split reads again as jobs, because they may have seen a part of a transaction.
-    #[cold]
-    fn repeat_split_reads(&mut self) {
-        for (conn, waiter, read) in std::mem::take(&mut self.connections.router.outdated_reads) {
-            let keyspace = Keyspace::of_database(read.database);
-            let job = Job::of_operation(&self.coordinator.link, keyspace, read.operation);
-            self.start_job(conn, job, waiter, Position::Unordered);
-        }
-    }
-
     pub(super) fn is_spread(&self, span: Span) -> bool {
         span.needs_session || self.cluster.routes.owner_of(span.slots()).is_none()
     }
@@ -86,7 +35,7 @@ impl Core {
     /// Whether an action may copy a large collection. It then runs as a job even within one group.
     #[inline]
     pub(super) fn is_copy(&self, action: &Action<'_>) -> bool {
-        let copies = match action {
+        match action {
             Action::Keyed(keyed) => {
                 matches!(keyed.kind, KeyedKind::Rename | KeyedKind::RenameNx | KeyedKind::Copy { .. })
             }
@@ -94,8 +43,7 @@ impl Core {
             // SWAPDB is always a job too.
             Action::BetweenDatabases(_) => true,
             _ => false,
-        };
-        copies && self.level() >= Level::LONG_MEMBERS
+        }
     }
 
     #[inline(never)]
@@ -118,8 +66,7 @@ impl Core {
         if operation.as_operation().removes_range() && !self.connections.is_lone_command(conn) {
             return None;
         }
-        let attempt =
-            operation.as_operation().as_attempt().filter(|_| self.level() >= Level::LONG_MEMBERS)?;
+        let attempt = operation.as_operation().as_attempt()?;
         let connection = self.connections.router.conns.get_mut(conn)?;
         connection.fence = Some(Fence::default());
         // The rest of a long pipeline runs as jobs, so that it does not wait for a sync at every attempt.
@@ -138,9 +85,7 @@ impl Core {
             _ if self.joins_batch(conn, action) => true,
             _ if self.is_copy(action) => true,
             (Action::Script(ask), _) => !matches!(ask, ScriptAsk::Kill { .. }),
-            (Action::Keyed(keyed), _) => {
-                self.is_spread(Span::of_keys(keyed.keys())) && self.has_transactions()
-            }
+            (Action::Keyed(keyed), _) => self.is_spread(Span::of_keys(keyed.keys())),
             (Action::Operation(operation), _) => self.is_spread(Span::of_operation(operation.as_operation())),
             _ => false,
         }
@@ -171,9 +116,7 @@ impl Core {
 
     /// Answers the current command with an error if no job can begin. Returns whether it did.
     pub(super) fn refuse_job(&mut self, conn: ConnId, command: CommandId) -> bool {
-        if let Err(error) = self.check_level() {
-            self.connections.refuse(conn, &error);
-        } else if self.cluster.is_cut_off() {
+        if self.cluster.is_cut_off() {
             self.connections.refuse(conn, &CommandError::Text("CLUSTERDOWN The cluster is down"));
         } else if self.coordinator.is_full() {
             self.connections
@@ -279,10 +222,8 @@ impl Core {
             return Flow::Next;
         }
         let places: Vec<usize> = self.sender().scope(conn).collect();
-        if places.len() < 2 || !self.has_transactions() {
-            if places.len() < 2 || self.cluster.is_cut_off() || !self.refuse_split_write(conn) {
-                self.sender().flush(conn, command, is_all);
-            }
+        if places.len() < 2 {
+            self.sender().flush(conn, command, places.first().copied(), is_all);
             return Flow::Next;
         }
         let keyspace =
@@ -324,9 +265,7 @@ impl Core {
         if !attempts.is_empty() {
             self.start_attempts(attempts);
         }
-        if !self.connections.router.outdated_reads.is_empty() {
-            self.repeat_split_reads();
-        }
+
         if self.connections.router.has_displaced() {
             self.rerun_displaced();
         }

@@ -9,15 +9,15 @@ use pinion_cluster::routing::route::{key_of_read, key_of_write};
 use pinion_command::acl::Denied;
 use pinion_command::transaction::Transaction;
 use pinion_command::{
-    Action, BetweenDatabases, Blocking, ClientAsk, CommandError, CommandId, Databases, Kind, Label, Restore,
-    Span, answer_module, lookup, resolve, scan_pattern,
+    Action, BetweenDatabases, Blocking, ClientAsk, CommandError, CommandId, Databases, Label, Restore, Span,
+    answer_module, lookup, resolve, scan_pattern,
 };
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_state::members::Level;
 use pinion_state::operation::keyspace::RestoreString;
 use pinion_state::operation::{Encode, OperationBuf};
-use pinion_state::{Command, Key, Read, Slot, TypeFilter};
+use pinion_state::{Command, Read, Slot};
 
 use super::Core;
 use super::transaction::{fails_at_exec, is_queued};
@@ -42,16 +42,6 @@ fn refused(error: &CommandError<'_>, request: &Request<'_>) -> Label {
         _ => lookup(request.name()).map_or(Label::NONE, known),
     }
 }
-
-const DUMP: CommandId = CommandId::named("dump").expect("it is in the table");
-
-const LEVEL_TOO_LOW: CommandError<'static> = CommandError::Text(
-    "TRYAGAIN collections and transactions need feature level 1: the cluster enables it once every node is running and upgraded",
-);
-
-const NO_DATABASES_YET: CommandError<'static> = CommandError::Text(
-    "TRYAGAIN databases other than 0 need feature level 1: the cluster enables it once every node is running and upgraded",
-);
 
 pub(super) type Resolved<'a> = Result<(CommandId, Action<'a>), CommandError<'a>>;
 
@@ -217,50 +207,13 @@ impl Core {
         self.owner.cluster_view().level()
     }
 
-    /// Whether feature level 1 is known to be in force.
-    pub(super) fn has_operations(&self) -> bool {
-        self.level() >= Level::OPERATIONS
-    }
-
-    /// Fails while another member may be unable to decode operations (M1). On a lone node they
-    /// wait in their group instead, because the level rises right after the start.
-    pub(super) fn check_level(&self) -> Result<(), CommandError<'static>> {
-        let has_peers = || self.owner.cluster_members().replicas.len() > 1;
-        if !self.has_operations() && has_peers() { Err(LEVEL_TOO_LOW) } else { Ok(()) }
-    }
-
-    /// Refuses an operation that another node may be unable to decode or store (M1). Returns whether it did.
-    #[inline]
-    pub(super) fn refuse_below_level_2(&mut self, conn: ConnId, action: &Action<'_>) -> bool {
-        let operation = match action {
-            Action::Operation(operation) => operation.as_operation(),
-            Action::Blocking(blocking) => blocking.operation.as_operation(),
-            _ => return false,
-        };
-        let is_refused =
-            self.cluster.peering.is_some() && operation.needs_level_2() && self.level() < Level::LONG_MEMBERS;
-        if is_refused {
-            self.connections.refuse(conn, &CommandError::below_level_2(operation));
-        }
-        is_refused
-    }
-
-    /// Returns false if an operation of one group has been refused or redirected.
-    fn admit(&mut self, conn: ConnId, span: Span) -> bool {
-        if let Err(error) = self.check_level() {
-            self.connections.refuse(conn, &error);
-            return false;
-        }
-        !self.redirect_span(conn, span)
-    }
-
     /// Sends an operation to the group of its keys, or else to the coordinator.
     fn operation(&mut self, conn: ConnId, command: CommandId, operation: OperationBuf) -> Flow {
         let span = Span::of_operation(operation.as_operation());
         if self.is_spread(span) {
             return self.coordinate(conn, command, |core| core.job_of(conn, operation));
         }
-        if self.admit(conn, span) {
+        if !self.redirect_span(conn, span) {
             let operation = self.begin_attempt(conn, &operation).unwrap_or(operation);
             let waiter = self.connections.take_place(conn, command);
             self.sender().operation(conn, span.first(), operation.as_operation(), waiter);
@@ -277,7 +230,7 @@ impl Core {
         let span = Span::of_operation(blocking.operation.as_operation());
         let route = self.cluster.routes.owner_of(span.slots());
         let is_admitted =
-            if route.is_some() { self.admit(conn, span) } else { !self.refuse_job(conn, command) };
+            if route.is_some() { !self.redirect_span(conn, span) } else { !self.refuse_job(conn, command) };
         if is_admitted {
             self.sender().block(conn, command, route, blocking);
         }
@@ -330,14 +283,6 @@ impl Core {
             self.queue(conn, command, Some(&action), &request);
             return Flow::Next;
         }
-        // SELECT itself succeeds. Some clients would otherwise go on in database 0.
-        if connection.session.client.database != 0
-            && (command.spec().kind() != Kind::Local || matches!(action, Action::Operation(_)))
-            && self.check_level().is_err()
-        {
-            self.connections.refuse(conn, &NO_DATABASES_YET);
-            return Flow::Next;
-        }
         let flow = if is_take(command, &action) && !self.connections.router.may_take(conn) {
             Flow::Wait
         } else if let Some(flow) = self.keep_order(conn, command, &action, &request) {
@@ -358,9 +303,6 @@ impl Core {
 
     fn act(&mut self, conn: ConnId, command: CommandId, action: Action<'_>, request: Request<'_>) -> Flow {
         if self.cluster.peering.is_some() {
-            if self.refuse_below_level_2(conn, &action) {
-                return Flow::Next;
-            }
             if let Some(flow) = self.offer_to_replica(conn, command, &action) {
                 return flow;
             }
@@ -395,7 +337,7 @@ impl Core {
             Action::Keyed(keyed) if self.read_locally(conn, &keyed).is_some() => {}
             Action::Keyed(keyed) => match self.cluster.routes.owner_of(Span::of_keys(keyed.keys()).slots()) {
                 Some(route) => self.sender().keyed(conn, command, route, &keyed),
-                None if keyed.kind.splits() && !self.has_transactions() => self.split(conn, command, &keyed),
+
                 None => return self.coordinate(conn, command, |core| core.job_of_keyed(conn, &keyed)),
             },
             Action::BitField(field) => {
@@ -414,7 +356,7 @@ impl Core {
                     let Restore { key, when, expire, .. } = restore;
                     let set = Command::Set { key, value: &value, when, expire, get: false };
                     // Only the operation reports the event `restore` instead of `set`.
-                    if self.live.notifications.classes.is_on() && self.check_level().is_ok() {
+                    if self.live.notifications.classes.is_on() {
                         return self.operation(conn, command, RestoreString { command: set }.encode());
                     }
                     let waiter = self.connections.take_place(conn, command);
@@ -425,9 +367,6 @@ impl Core {
             },
             Action::Judge { key, verdict } => self.sender().judge(conn, command, key, verdict),
             Action::Scan { cursor, count, kind, .. } => {
-                // Below that level only strings exist, and older nodes cannot decode other filters.
-                let is_old = matches!(kind, TypeFilter::Any | TypeFilter::String);
-                let kind = if is_old || self.check_level().is_ok() { kind } else { TypeFilter::Other };
                 self.sender().scan(
                     conn,
                     command,
@@ -459,14 +398,6 @@ impl Core {
             Action::Clients(ask) => self.admin().clients(conn, command, ask, request),
             Action::Local(local) => return self.admin().local(conn, command, local, request),
             Action::Report(report) => self.admin().report(conn, command, report, request),
-            Action::Operation(_) if command == DUMP && self.admin().has_only_strings() => {
-                return self.act(
-                    conn,
-                    command,
-                    Action::Read(Read::Get { key: Key::new(request.arg(1)) }),
-                    request,
-                );
-            }
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
                 return Flow::Wait;
             }

@@ -5,7 +5,6 @@ use pinion_command::{Keyed, KeyedKind};
 use pinion_protocol::resp::Encoder;
 use pinion_runtime::ConnId;
 use pinion_state::KeyType;
-use pinion_state::members::Level;
 use pinion_state::transaction::Peekable;
 
 use super::Core;
@@ -23,7 +22,7 @@ fn is_short_read(keyed: &Keyed<'_>) -> bool {
 impl Core {
     /// The job of a command whose keys are in several groups.
     pub(super) fn job_of_keyed(&self, conn: ConnId, keyed: &Keyed<'_>) -> Job {
-        if !is_short_read(keyed) || self.level() < Level::LONG_MEMBERS {
+        if !is_short_read(keyed) {
             return self.job_of(conn, keyed.operation());
         }
         let keys = (0..keyed.len()).flat_map(|index| keyed.items(index));

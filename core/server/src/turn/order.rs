@@ -276,7 +276,7 @@ impl Core {
     /// Whether the pipeline of a connection runs as jobs.
     pub(super) fn is_batching(&self, conn: ConnId) -> bool {
         let order = self.connections.router.conns.get(conn).map(|it| &it.order);
-        order.is_some_and(|it| it.batch_credit > 0) && self.has_operations() && !self.account.out_of_space
+        order.is_some_and(|it| it.batch_credit > 0) && !self.account.out_of_space
     }
 
     /// Whether a command becomes one of those jobs. A job reads at the leaders, so replica reads stay out.
@@ -316,7 +316,7 @@ impl Core {
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
                 return Some(Flow::Wait);
             }
-            _ if self.refuse_below_level_2(conn, action) => {}
+
             _ => match operation_of(action) {
                 Some(operation) => self.batch_operation(conn, command, operation),
                 None => return self.connections.is_owed(conn).then_some(Flow::Wait),

@@ -74,17 +74,13 @@ impl Core {
                 self.connections.subscribe(conn, space, &request, self.bus.table_bytes_max)
             }
             PubSubAsk::Unsubscribe(space) => self.connections.unsubscribe(conn, space, &request),
-            PubSubAsk::Tracking => {
-                match (Tracking::parse(&request).expect("it was parsed"), self.check_level()) {
-                    (None, _) => {
-                        self.connections.end_tracking(conn);
-                        self.connections.answer(conn, |encoder| encoder.ok());
-                    }
-                    (Some(tracking), Ok(())) => self.bus().start_tracking(conn, tracking),
-                    // An older node would not report the keys that it changes.
-                    (Some(_), Err(_)) => self.connections.refuse(conn, &NO_TRACKING_YET),
+            PubSubAsk::Tracking => match Tracking::parse(&request).expect("it was parsed") {
+                None => {
+                    self.connections.end_tracking(conn);
+                    self.connections.answer(conn, |encoder| encoder.ok());
                 }
-            }
+                Some(tracking) => self.bus().start_tracking(conn, tracking),
+            },
             _ => self.bus().query(conn, ask, &request),
         }
         Flow::Next
@@ -107,7 +103,3 @@ impl Core {
         self.redirect(conn, slot)
     }
 }
-
-const NO_TRACKING_YET: CommandError<'static> = CommandError::Text(
-    "TRYAGAIN client-side caching needs feature level 1: the cluster enables it once every node is running and upgraded",
-);

@@ -18,8 +18,6 @@ impl Core {
                 .refuse(conn, &CommandError::Text("ERR only the server's own gateways use PINION RECORDS"));
         } else if operation.as_operation().is_stamped_read() || self.is_spread(span) {
             return self.coordinate(conn, command, |core| core.job_of(conn, operation));
-        } else if let Err(error) = self.check_level() {
-            self.connections.refuse(conn, &error);
         } else {
             let waiter = self.connections.take_place(conn, command);
             self.sender().operation(conn, span.first(), operation.as_operation(), waiter);

@@ -68,7 +68,6 @@ impl Core {
         }
         connection.replica_reads.as_mut()?.follow(&connection.ring, now);
         let flow = match action {
-            _ if !self.has_operations() => None,
             Action::Read(read) => self.read_anywhere(conn, command, read),
             Action::BitField(field) if !field.writes => {
                 self.read_anywhere(conn, command, &Read::BitField { key: field.key, fields: &field.packed() })

@@ -2,33 +2,16 @@
 
 use pinion_cluster::routing::route::key_of_write;
 use pinion_command::{Action, CommandError, CommandId, Label, TransactionAsk};
-use pinion_io::{Mono, planted};
+use pinion_io::planted;
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
-use pinion_state::members::Level;
 
 use super::Core;
 use crate::connection::Flow;
 use crate::connection::conn::PendingReads;
 
-/// While commands wait for the feature level, the core looks at it this often.
-const LEVEL_POLL_MS: u64 = 20;
-
 const TOO_MUCH_KEPT: CommandError<'static> =
     CommandError::Text("TRYAGAIN too many requests wait for their groups: try again later");
-
-/// The wait for feature level 1. A core waits once, for at most `request-timeout`.
-#[derive(Default)]
-pub(super) struct LevelWait {
-    until: Option<Mono>,
-    has_clients: bool,
-}
-
-impl LevelWait {
-    pub fn next_deadline(&self, now: Mono) -> Option<Mono> {
-        self.has_clients.then(|| now.plus_millis(LEVEL_POLL_MS))
-    }
-}
 
 /// What a command does to keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,32 +90,6 @@ impl Core {
             self.reject(conn, request, &TOO_MUCH_KEPT);
             return Some(Flow::Next);
         }
-        let is_plain = matches!(action, Action::Write(_) | Action::Read(_));
-        if (is_plain && connection.session.client.database == 0) || !self.expects_level() {
-            return None;
-        }
-        self.level_wait.until.get_or_insert(self.clock.now.mono.plus_millis(self.live.request_timeout_ms));
-        self.level_wait.has_clients = true;
-        Some(self.connections.pause_client(conn))
-    }
-
-    /// Whether feature level 1 is missing, and no node is known to lack it. That is so in a new cluster.
-    fn expects_level(&self) -> bool {
-        self.check_level().is_err()
-            && self.level_wait.until.is_none_or(|until| self.clock.now.mono < until)
-            && self
-                .cluster
-                .peering
-                .iter()
-                .flat_map(|peering| peering.handshakes())
-                .all(|handshake| handshake.level >= Level::OPERATIONS.0)
-    }
-
-    /// Resumes the clients that wait for the feature level, if the wait is over.
-    pub(super) fn end_level_wait(&mut self) {
-        if self.level_wait.has_clients && !self.expects_level() {
-            self.level_wait.has_clients = false;
-            self.connections.resume_paused();
-        }
+        None
     }
 }

@@ -80,9 +80,6 @@ impl Core {
         action: Option<&Action<'_>>,
         request: &Request<'_>,
     ) {
-        if action.is_some_and(|action| self.refuse_below_level_2(conn, action)) {
-            return;
-        }
         let queue = |transaction: &mut Transaction| transaction.queue(command, request, action);
         match self.connections.grow_transaction(conn, queue) {
             Ok(()) => self.connections.answer(conn, |encoder| encoder.simple("QUEUED")),
@@ -116,10 +113,8 @@ impl Core {
 
     fn watch(&mut self, conn: ConnId, request: &Request<'_>) {
         let (routes, database) = (&self.cluster.routes, self.databases(conn).selected);
-        let watch = self.check_level().and_then(|()| {
-            self.connections.grow_transaction(conn, |transaction| {
-                transaction.watch(request, database, |slot| routes.place_of(slot))
-            })
+        let watch = self.connections.grow_transaction(conn, |transaction| {
+            transaction.watch(request, database, |slot| routes.place_of(slot))
         });
         let watch = match watch {
             Ok(Some(watch)) => watch,
@@ -206,9 +201,6 @@ impl Core {
                 self.submit_block(conn, EXEC, guarded(self, self.job_of(conn, operation)), plan);
             }
             Ok(Execution::Remote(operation, plan)) => {
-                if let Err(error) = self.check_level() {
-                    return self.connections.refuse(conn, &error);
-                }
                 if self.redirect_span(conn, transaction.span()) {
                     return;
                 }

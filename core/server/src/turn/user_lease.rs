@@ -1,13 +1,14 @@
 //! Keeps a member from serving data while it cannot know that its users are current.
 //!
 //! Valid logins and status reports go on. Other logins, commands on data and admin commands wait for the lease, for
-//! at most `request-timeout`.
+//! at most `request-timeout`. A member has no lease until the feature level has risen to [`Level::MIN`].
 
 use pinion_command::acl::{DEFAULT, shared};
 use pinion_command::{Action, ClientAsk, CommandError, CommandId, Label, Local, PubSubAsk};
 use pinion_io::Mono;
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
+use pinion_state::members::Level;
 
 use super::Core;
 use super::retry::{Access, access_of};
@@ -21,6 +22,10 @@ const RECHECK_MS: u64 = 200;
 
 const NO_LEASE: CommandError<'static> = CommandError::Text(
     "TRYAGAIN this node cannot confirm that it has the current users: try another node, or see `pinionctl cluster status`",
+);
+
+const NO_LEVEL: CommandError<'static> = CommandError::Text(
+    "TRYAGAIN the cluster is starting: it serves once a majority of its nodes runs this release",
 );
 
 /// The admin commands that need no lease. Most report the node's status, without keys, values or users. The last two
@@ -81,7 +86,7 @@ impl Core {
     #[inline]
     pub(super) fn look_at_user_lease(&mut self, now: Mono) {
         let end = self.owner.cluster_view().accounts.lease_end();
-        let is_missing = end <= now;
+        let is_missing = end <= now || self.level() < Level::MIN;
         if is_missing && !self.user_lease.is_missing {
             self.connections.drain_listeners();
             self.connections.end_parked_waits();
@@ -138,7 +143,11 @@ impl Core {
             return Some(self.connections.pause_client(conn));
         }
         connection.begin(Label::of_command(command).rejected());
-        let error = if is_down { CommandError::Text("CLUSTERDOWN The cluster is down") } else { NO_LEASE };
+        let error = match is_down {
+            true => CommandError::Text("CLUSTERDOWN The cluster is down"),
+            false if self.level() < Level::MIN => NO_LEVEL,
+            false => NO_LEASE,
+        };
         self.reject(conn, request, &error);
         Some(Flow::Next)
     }

@@ -1,7 +1,6 @@
 //! The cluster-wide setting `election-timeout`.
 
 use pinion_state::catalog::{Refusal, Request};
-use pinion_state::members::Level;
 use pinion_wal::{GroupId, Term};
 
 use super::leadership::{groups, keys_led, spread};
@@ -100,16 +99,8 @@ fn a_long_election_is_no_outage() {
     assert!(cluster.run_until(2 * MILLIS, |cluster| groups(cluster, survivor).outage().is_some()));
 }
 
-/// M1.
 #[test]
-fn the_timeout_needs_feature_level_2_and_cannot_be_shorter_than_a_lease_allows() {
-    let mut options = vec![NodeOptions::small(1, 1, seed(743)); 3];
-    options[2].level = Level::OPERATIONS;
-    let mut cluster = Cluster::start(options);
-    cluster.run_until(3_000, |_| false);
-    assert_eq!(groups(&mut cluster, 0).cluster_members().level, Level::OPERATIONS);
-    assert_eq!(groups(&mut cluster, 0).request(request(Some(2_000)), ""), Err(Refusal::Level));
-
+fn the_timeout_cannot_be_shorter_than_a_lease_allows() {
     let refusal = groups(&mut start(744, 1, 1), 0).request(request(Some(749)), "");
     assert_eq!(refusal, Err(Refusal::Value { name: "election-timeout", min: 750, max: 10_000 }));
 }

@@ -3,7 +3,6 @@
 use pinion_lsm::Timestamp;
 use pinion_server_testkit::World;
 use pinion_state::CATALOG_GROUP;
-use pinion_state::members::Level;
 
 use super::leadership::groups;
 use super::*;
@@ -192,16 +191,6 @@ fn a_reset_is_refused_while_no_majority_has_the_same_time() {
     }
     nodes.pass(1_000);
     assert_eq!(nodes.ask(leader, "PINION RESET-TIME"), "+OK\r\n");
-}
-
-/// M1: a reset is refused while a member could not read it.
-#[test]
-fn a_reset_needs_feature_level_1() {
-    let mut nodes = Nodes::start(3, NodeOptions { level: Level(0), ..NodeOptions::small(1, 1, seed(153)) });
-    nodes.set_clocks(-DAY_MS);
-    nodes.pass(3_000);
-    assert!(nodes.reset().starts_with("-ERR a reset of expiry time needs feature level 1"));
-    nodes.assert_offset(DAY_MS);
 }
 
 /// T6: a leader that has been idle fetches the time before it judges a read, also if a write follows at once.

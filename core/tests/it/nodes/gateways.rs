@@ -19,7 +19,6 @@ use pinion_gateway::sqs::Sqs;
 use pinion_gateway::store::{Error, Host, Range, Record, RequestStep, Signals, Transaction};
 use pinion_gateway::{Service, Store};
 use pinion_node::records::{decode, encode};
-use pinion_state::members::Level;
 use serde_json::{Value, json};
 
 use super::ranges::{QUARTER, merge, options, scene_of, split};
@@ -79,10 +78,6 @@ impl Host for NodeHost {
             });
             decode(reply.await, operation.writes())
         })
-    }
-
-    fn feature_level(&self) -> u16 {
-        Level::OWN.0
     }
 
     fn now_ms(&self) -> u64 {

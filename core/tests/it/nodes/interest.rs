@@ -1,7 +1,5 @@
 //! Messages go only to the nodes that have subscribers, and no subscriber misses one because of that.
 
-use pinion_state::members::Level;
-
 use super::pubsub::{heard, say, send};
 use super::*;
 
@@ -60,17 +58,6 @@ fn a_node_without_subscribers_receives_no_keyspace_event() {
     say(&mut cluster, subscriber, "PSUBSCRIBE __keyevent@0__:*");
     assert_copies(&mut cluster, writer, &[("SET # v", "+OK", 3)]);
     assert!(heard(&mut cluster, subscriber, 0).contains("__keyevent@0__:set"));
-}
-
-/// M1.
-#[test]
-fn all_nodes_receive_every_message_below_feature_level_2() {
-    let mut options = vec![NodeOptions::small(1, 1, seed(732)); 3];
-    options[2].level = Level::OPERATIONS;
-    let mut cluster = Cluster::start(options);
-    cluster.run_until(3_000, |_| false);
-    let publisher = cluster.connect(0, 0);
-    assert_copies(&mut cluster, publisher, &[("PUBLISH news #", ":0", 2); 5]);
 }
 
 #[test]

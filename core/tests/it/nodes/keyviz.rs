@@ -1,7 +1,6 @@
 //! PINION KEYVIZ over all nodes.
 
 use pinion_state::Slot;
-use pinion_state::members::Level;
 
 use super::*;
 
@@ -30,14 +29,4 @@ fn any_node_adds_up_the_load_of_all_cores_and_counts_the_missing_nodes() {
     assert!(reply.starts_with("*4 ") && reply.ends_with(" :1 :0 "), "{reply}");
     cluster.cut(1, 0, MILLIS);
     assert!(load_of_all(&mut cluster).ends_with(" :1 :1 "));
-}
-
-/// M1: an older node would drop the messages that follow the query in its batch.
-#[test]
-fn the_load_of_all_nodes_waits_for_the_last_upgrade() {
-    let mut options = vec![NodeOptions::small(2, 1, seed(531)); 3];
-    options[2].level = Level::OPERATIONS;
-    let mut cluster = Cluster::start(options);
-    cluster.run_until(3_000, |_| false);
-    assert!(load_of_all(&mut cluster).contains("needs feature level 2"));
 }

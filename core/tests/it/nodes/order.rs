@@ -324,22 +324,19 @@ fn a_pipeline_runs_to_its_end_after_its_client_has_reset_the_connection() {
     assert_eq!(pipeline(&mut cluster, client, &format!("LLEN {near}")), [Value::Int(3)]);
 }
 
-/// O8: a script holds the counter for long. The leader refuses the first read after 2 seconds, and serves the second.
+/// O8: a script locks the counter's whole group for long. The leader refuses the first read after 2 seconds, and serves the second.
 #[test]
 fn reads_do_not_go_back_when_only_the_first_is_retried() {
-    // From feature level 2 on, a read that waits this long runs as a job instead.
-    let options = NodeOptions {
-        level: pinion_state::members::Level::OPERATIONS,
-        ..NodeOptions::small(1, 6, seed(706))
-    };
-    let mut cluster = Cluster::start(vec![options; 3]);
+    let mut cluster = Cluster::start(vec![NodeOptions::small(1, 6, seed(706)); 3]);
     cluster.run_until(2 * MILLIS, |_| false);
     let (mut cluster, reader, near, (other, far)) = scene_in(cluster);
     pipeline(&mut cluster, reader, "PINION ORDER RELAXED");
     let [holder, writer, next_holder] = [0, 0, 3 - other].map(|node| cluster.connect(node, 0));
     cluster.node_mut(other).expect("it runs").set_delay(50_000);
-    let script =
-        format!("for\ti=1,300\tdo\tredis.call('get','{{{far}}}'..i)end\treturn\tredis.call('incr',KEYS[1])");
+    // A read that waits this long for the lock of a single key would run as a job instead.
+    let script = format!(
+        "redis.call('dbsize')for\ti=1,300\tdo\tredis.call('get','{{{far}}}'..i)end\treturn\tredis.call('incr',KEYS[1])"
+    );
     let (hold, read, write) =
         (format!("EVAL {script} 1 {near}"), format!("GET {near}"), format!("INCR {near}"));
     for (client, command, millis) in [

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use pinion_cluster::routing::Advertising;
-use pinion_state::members::Level;
 
 use super::*;
 
@@ -116,24 +115,6 @@ fn flood_on_a_slow_network_causes_no_election_and_loses_nothing() {
     assert_eq!(heard(&mut cluster, publisher, MILLIS), ":1\r\n".repeat(200));
     assert_eq!(payloads(&heard(&mut cluster, subscriber, 0)).len(), 200);
     assert_eq!(terms(&cluster), before);
-}
-
-/// The simulated old node has the new decoder, so its subscriber would show any packet of the bus.
-#[test]
-fn older_node_receives_no_packet_of_the_bus() {
-    let mut options = vec![NodeOptions::small(1, 2, seed(713)); 3];
-    options[2].level = Level(0);
-    let mut cluster = Cluster::start(options);
-    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
-    cluster.run_until(1_000, |_| false);
-    let [client, new, old] = [0, 1, 2].map(|node| cluster.connect(node, 0));
-    [new, old].into_iter().for_each(|subscriber| drop(say(&mut cluster, subscriber, "SUBSCRIBE c")));
-    assert_eq!(
-        say(&mut cluster, client, "PUBLISH c m; CONFIG SET notify-keyspace-events KA"),
-        ":1\r\n+OK\r\n"
-    );
-    assert!(!say(&mut cluster, old, "UNSUBSCRIBE; CONFIG GET notify-keyspace-events").contains("AK"));
-    assert!(say(&mut cluster, client, "CLIENT TRACKING on").starts_with("-TRYAGAIN client-side caching"));
 }
 
 #[test]

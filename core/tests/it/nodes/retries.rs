@@ -2,7 +2,6 @@
 
 use pinion_protocol::resp::reply::Value;
 use pinion_state::CLOCK_GROUP;
-use pinion_state::members::Level;
 use pinion_testkit::seeds::Seeds;
 
 use super::leadership::{groups, keys_led, slow_disk, spread};
@@ -281,23 +280,6 @@ fn the_error_at_the_timeout_says_whether_the_write_may_have_applied() {
     others.into_iter().for_each(|node| scene.cluster.restart(node));
     scene.send("CONFIG SET request-timeout 10000; GET $k");
     scene.expect("+OK 1");
-}
-
-/// M1: the released version ignores identities, so a write in doubt is not sent again.
-#[test]
-fn below_feature_level_1_only_refused_writes_are_retried() {
-    let old = NodeOptions { level: Level(0), ..NodeOptions::small(1, 6, seed(406)) };
-    let mut cluster = Cluster::start(vec![old; 3]);
-    cluster.run_until(MILLIS, |_| false);
-    let mut scene = Scene::of(cluster);
-    scene.delay_replies();
-    scene.send("INCR $k");
-    scene.wait(20);
-    scene.lose_replies(true);
-    scene.expect("-UNKNOWN");
-    scene.send("INCR $k");
-    scene.send("INCR $k; GET $k");
-    scene.expect(":2 :3 3");
 }
 
 /// O8

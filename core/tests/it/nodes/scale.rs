@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use pinion_protocol::handshake::{Change, Handshake};
 use pinion_server_testkit::Traffic;
 use pinion_shard::ReplicaStatus;
-use pinion_state::members::Level;
 use pinion_state::{CATALOG_GROUP, CLOCK_GROUP, FIRST_DATA_GROUP};
 use pinion_wal::GroupId;
 
@@ -247,32 +246,6 @@ fn a_learner_that_restarts_alone_gives_up_waiting() {
     (0..7).for_each(|node| cluster.restart(node));
     settle(&mut cluster);
     increment_all(&mut cluster, 7, 1);
-}
-
-/// M1: a program without feature level 1 could not read a list of eight members.
-#[test]
-fn an_eighth_node_waits_for_the_last_upgrade() {
-    let new = NodeOptions::small(1, 1, seed(505));
-    let mut options = vec![new.clone(); 7];
-    options[3] = NodeOptions { level: Level(0), ..new };
-    let mut cluster = Cluster::start(options);
-    settle(&mut cluster);
-    pass_until(&mut cluster, 1_000, |_| false);
-    let leader = nodes_with(&cluster, CATALOG_GROUP, |it| it.leads)[0];
-    let told = greet(
-        &mut cluster,
-        leader,
-        &Handshake { node: 99, ..Handshake::of_nobody(Vec::new(), Some(Change::Join(None))) },
-    );
-    assert!(told.contains("more than 7 nodes need feature level 1"), "{told}");
-    cluster.join().expect("there is room");
-    pass_until(&mut cluster, 2_000, |_| false);
-    assert!(cluster.node(7).is_none());
-    cluster.crash(3, Pattern::Nothing);
-    cluster.install(3, Level::OWN);
-    cluster.restart(3);
-    settle(&mut cluster);
-    assert_eq!(system_roles(&cluster), (5, 3));
 }
 
 /// The configuration index and the voters of each data group.

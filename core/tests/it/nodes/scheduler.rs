@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use pinion_shard::scheduler::{Health, Outlook};
 use pinion_state::catalog::settings::Kind;
 use pinion_state::catalog::{Catalog, Phase, Request};
-use pinion_state::members::Level;
 
 use super::leadership::groups;
 use super::*;
@@ -54,8 +53,7 @@ fn set(cluster: &mut Cluster, settings: &[(&str, u64)]) {
 
 fn start(options: Vec<NodeOptions>) -> Cluster {
     let mut cluster = Cluster::start(options);
-    let is_upgraded = |cluster: &mut Cluster| groups(cluster, 0).cluster_members().level >= Level::OPERATIONS;
-    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves() && is_upgraded(cluster)));
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
     set(&mut cluster, &[("report-interval", 200), ("cooldown", 1_000), ("dead-after", 3_000)]);
     cluster
 }
@@ -197,16 +195,4 @@ fn a_node_with_a_smaller_disk_gets_fewer_replicas() {
     let next_job = catalog(&mut cluster).next_job;
     cluster.run_until(3_000, |_| false);
     assert_eq!(catalog(&mut cluster).next_job, next_job);
-}
-
-/// M1.
-#[test]
-fn a_cluster_with_an_old_node_sends_no_report_and_starts_no_job() {
-    let mut nodes = vec![options(1, 2, 543); 4];
-    nodes[0].shard.zone = "a".to_owned();
-    nodes[3].level = Level(0);
-    let mut cluster = Cluster::start(nodes);
-    cluster.run_until(22_000, |_| false);
-    assert!(outlook(&cluster).unwrap().nodes.iter().all(|node| node.health == Health::Silent));
-    assert_eq!(catalog(&mut cluster).version, 0);
 }

@@ -5,7 +5,6 @@ use pinion_metrics::board::Health;
 use pinion_shard::cluster_view::accounts::Import;
 use pinion_state::CATALOG_GROUP;
 use pinion_state::catalog::accounts::{ACCOUNT_LEASE_MS, Scope};
-use pinion_state::members::Level;
 
 use super::leadership::groups;
 use super::transactions::Scene;
@@ -310,16 +309,8 @@ fn requests_and_subscribers_outlast_the_start_of_sharing_and_a_failover() {
     assert!(scene.say(subscriber, "PING").contains("pong"));
 }
 
-/// M1
 #[test]
-fn sharing_needs_the_level_and_every_member() {
-    let old = NodeOptions { level: Level::OPERATIONS, ..NodeOptions::small(1, 2, 921) };
-    let mut scene = Scene::of(Cluster::start(vec![old; 3]), Default::default());
-    scene.pass(3_000);
-    assert!(scene.ask(0, "PINION USERS SHARE").contains("need feature level 2"));
-    assert_eq!(scene.ask(0, "ACL SETUSER own"), "+OK");
-    assert_eq!(scene.ask(1, "ACL USERS"), "*1 default");
-
+fn sharing_needs_every_member() {
     let mut scene = Scene::of(start(922, 1, 2), Default::default());
     scene.pass(3_000);
     scene.isolate(2, 10 * MILLIS);

@@ -75,7 +75,7 @@ impl<'a> Restore<'a> {
             groups.push(Group { id, tree, state, stored: flush_point.index });
         }
         let chunk = groups.iter().map(|group| group.stored).min().unwrap_or_default();
-        Ok(Self { directory, workspace, layout, groups, chunk, level: Level::OPERATIONS })
+        Ok(Self { directory, workspace, layout, groups, chunk, level: Level::RELEASE_0_2 })
     }
 
     /// Raises the feature level of the new directory to that of the backup, so that no older release opens it.

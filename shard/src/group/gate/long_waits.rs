@@ -1,7 +1,7 @@
 //! Ends the wait of requests that an old lock holds back.
 //!
 //! A batch or a lock request serves many clients, and only its origin can tell them apart. So the origin gets it
-//! back, and lets only the clients of the locked keys wait. That needs feature level 2.
+//! back, and lets only the clients of the locked keys wait.
 //!
 //! | rule | reason |
 //! |---|---|
@@ -10,7 +10,6 @@
 //! | a member refuses each batch only once | its origin cannot take back a batch in doubt, which would starve |
 
 use pinion_io::Mono;
-use pinion_state::members::Level;
 use pinion_state::part::Part;
 use pinion_state::{Batch, CoreId, Displaced, Read, Replies, Reply, ReplyError, ReplyTo};
 
@@ -47,10 +46,7 @@ impl Group {
             other.owner.is_some() && other.conflicts(claim) && !other.admits_lock(claim, time_ms)
         });
         // A lock on the whole group leaves no other keys.
-        if claim.is_patient
-            || locks.clone().chain([&*claim]).any(Claim::has_all_keys)
-            || self.machine.apply.state().level() < Level::LONG_MEMBERS
-        {
+        if claim.is_patient || locks.clone().chain([&*claim]).any(Claim::has_all_keys) {
             return false;
         }
         let old_at = |lock: &Claim| lock.locked_at.plus_millis(OLD_LOCK_MS);

@@ -84,7 +84,7 @@ impl Collector {
         let apply = &group.machine.apply;
         let may_have_garbage =
             (self.saw_elements || apply.wrote_elements()) && apply.published() > self.swept_at;
-        let is_enabled = !self.is_paused && group.configuration.members.level >= Level::OPERATIONS;
+        let is_enabled = !self.is_paused && group.configuration.members.level >= Level::MIN;
         let due = match self.position.is_some() || may_have_garbage {
             true => Some(self.rest),
             false => self.fields_due.map(|due| due.max(self.rest)),

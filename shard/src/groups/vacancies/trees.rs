@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use pinion_io::Mono;
 use pinion_io::task::{Class, Join};
 use pinion_state::Replies;
-use pinion_state::members::Level;
 use pinion_wal::{GroupId, HardState, LogIndex, Position, RecoveredGroup, Term};
 use raft::eraftpb::MessageType;
 
@@ -116,7 +115,7 @@ impl Groups {
 
     /// Closes the replicas that their groups neither include nor need. Once in a tick.
     pub(in crate::groups) fn close_unused(&mut self, out: &mut dyn Replies) {
-        if self.env.peers.members.level < Level::VACANCIES || self.env.wal.writable().is_err() {
+        if self.env.wal.writable().is_err() {
             return;
         }
         let now = self.env.now.mono;

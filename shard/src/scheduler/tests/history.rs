@@ -24,7 +24,7 @@ impl Fixture {
         let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
         let catalog = Catalog::founded(&Layout::found(&Wanted { cores: 1, groups: Some(1), bootstrap }));
         let replicas = (1..=4).map(|node| ReplicaId::new(NodeId(node), 1)).collect();
-        let members = Members { replicas, level: Level::OPERATIONS, ..Members::default() };
+        let members = Members { replicas, level: Level::RELEASE_0_2, ..Members::default() };
         Self { scheduler: Scheduler::default(), catalog, members, now_ms: 1 << 40 }
     }
 

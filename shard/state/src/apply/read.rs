@@ -79,7 +79,7 @@ impl Task {
         let Self { snapshot, context, archive, streamed } = self;
         let read = Read::open(&archive).expect("it was just archived");
         let reservation = context.lookups.read_pool.reserve(READ_TASK_BYTES_MAX);
-        let threshold = streamed.threshold(&read, &context);
+        let threshold = streamed.threshold(&read);
         let kept = threshold.map(|_| context.clone());
         let mut tx = Tx::over_snapshot(&snapshot, context, Some(reservation));
         row.into_iter().for_each(|(name, version)| tx.supply_row(name, version));

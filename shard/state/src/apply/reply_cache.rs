@@ -2,7 +2,6 @@
 //!
 //! The cache is not replicated state: it decides what a retry is answered, never what is executed.
 //! A reply leaves when its session has acknowledged it. A full cache, and a flush, move replies [to the tree](stored).
-//! Below feature level 2, a full cache drops them, and a restart loses them.
 
 mod stored;
 
@@ -16,7 +15,6 @@ use super::decode::Item;
 use super::store::Store;
 use crate::encoding::part::{Part, parts, put_reply, reply_of};
 use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX};
-use crate::membership::members::Level;
 use crate::operation::Argument;
 use crate::replicated::sessions::{Sessions, Verdict};
 use crate::{Identity, Malformed, Replies, Reply, ReplyError, Role};
@@ -237,8 +235,7 @@ impl ReplyCache {
     #[inline]
     pub fn trim(&mut self, store: &mut Store, at: Timestamp) {
         if self.bytes > self.bytes_max {
-            let stores =
-                store.state.level() >= Level::LONG_MEMBERS && !planted::is("evicted-replies-dropped");
+            let stores = !planted::is("evicted-replies-dropped");
             self.evict(Some(store).filter(|_| stores), self.bytes_max / 4 * 3, at);
         }
     }
@@ -247,10 +244,7 @@ impl ReplyCache {
     /// store.
     pub fn flush(&mut self, store: &mut Store, at: Timestamp) -> Vec<u8> {
         let mut out = Vec::new();
-        if store.state.level() < Level::LONG_MEMBERS
-            || store.state.sessions.is_empty()
-            || planted::is("replies-not-stored")
-        {
+        if store.state.sessions.is_empty() || planted::is("replies-not-stored") {
             return out;
         }
         self.evict(Some(store), 0, at);

@@ -1,4 +1,4 @@
-//! The replica's side of streamed replies. They need feature level 2.
+//! The replica's side of streamed replies.
 //!
 //! A read whose reply is large keeps a snapshot, and comes back to its origin as a [displaced](crate::Displaced)
 //! `NextChunk`. The origin sends that request to the same replica for each chunk. The replica keeps no chunk. If one is
@@ -17,7 +17,6 @@ use crate::command::operation::transaction::{NextChunk, Nothing};
 use crate::command::operation::{Encode, hash, list, set, sorted_set, stream};
 use crate::command::tx::{Chunks, Context, Interrupt, Stop};
 use crate::encoding::part::Part;
-use crate::membership::members::Level;
 use crate::{OwnedReply, Read, ReadFailure, Reply, ReplyError};
 
 /// A replica keeps at most this many streamed replies, each for at most this long.
@@ -58,9 +57,8 @@ fn is_streamable(read: &Read<'_>) -> bool {
 
 impl StreamedReplies {
     /// The size above which the reply to a read is streamed, if it ever is.
-    pub fn threshold(&self, read: &Read<'_>, context: &Context) -> Option<usize> {
-        let has_level = context.env.level >= Level::LONG_MEMBERS.exec_level();
-        self.whole_bytes_max.get().filter(|_| has_level && is_streamable(read))
+    pub fn threshold(&self, read: &Read<'_>) -> Option<usize> {
+        self.whole_bytes_max.get().filter(|_| is_streamable(read))
     }
 
     /// Keeps a read, and returns the reply that tells its origin so.

@@ -220,7 +220,7 @@ fn malformed_bodies_are_refused() {
     assert!(refused > 100, "{refused}");
 }
 
-/// M1: releases 0.1 and 0.2 accept only exec level 1, also in a batch that is forwarded to them.
+/// M1.
 #[test]
 fn the_exec_level_follows_the_feature_level_of_the_group() {
     let exec_level = |batch: &BatchBuf| Header::decode(batch.as_bytes()).map(|header| header.exec_level);
@@ -233,14 +233,9 @@ fn the_exec_level_follows_the_feature_level_of_the_group() {
 }
 
 #[test]
-fn a_batch_with_a_long_member_waits_for_feature_level_2() {
-    use crate::operation::Sequence;
-    use crate::operation::set::SAdd;
-    for (len, is_allowed) in [(32_768, true), (32_769, false)] {
-        let (mut builder, member, mut packed) = (BatchBuilder::default(), vec![0; len], Vec::new());
-        let add = SAdd { key: crate::Key::new(b"s"), members: Sequence::pack([&member[..]], &mut packed) };
-        builder.push_operation(add.encode().as_operation());
-        let batch = builder.take(Origin::default());
-        assert_eq!([0, 1, 2].map(|level| batch.is_allowed_at(Level(level))), [false, is_allowed, true]);
-    }
+fn a_batch_of_operations_waits_for_the_minimum_level() {
+    let mut builder = BatchBuilder::default();
+    builder.push_operation(Write { command: Command::FlushAll }.encode().as_operation());
+    let batch = builder.take(Origin::default());
+    assert_eq!([0, 1, 2, 3].map(|level| batch.is_allowed_at(Level(level))), [false, false, true, true]);
 }

@@ -475,7 +475,7 @@ mod tests {
     fn a_start_takes_no_password_if_the_revoked_ones_are_not_all_known() {
         let mut accounts = founded("a=5x b=5x c=5x");
         let edit = Edit { base: 1, ticket: Some(1), changes: changes("a=5y"), ..Edit::default() };
-        accounts.apply(edit, Level::ACCOUNTS);
+        accounts.apply(edit, Level::RELEASE_0_3);
         (0..=REVOKED_MAX).for_each(|number| command(&mut accounts, &format!("b=5p{number}")));
         command(&mut accounts, "b=5y c=5y");
         assert_eq!(start(&mut accounts, 1, ALL, "a=5y b=5y c=5y"), "a=5y b=5y c=5y");

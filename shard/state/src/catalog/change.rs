@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, FIRST_EPOCH, GroupRecord, HandOver, Job, NodeRecord, Phase, Voters};
-use crate::catalog::settings::{ELECTION_TIMEOUT, Setting};
+use crate::catalog::settings::Setting;
 use crate::limits::{DATA_GROUPS_MAX, ENDED_JOBS_KEPT, JOBS_MAX, MEMBERS_MAX, REASON_CHARS_MAX, VOTERS_MIN};
-use crate::members::{Level, Members};
+use crate::members::Members;
 use crate::{NodeId, SLOT_COUNT};
 
 /// What an operator or the scheduler asks of the catalog.
@@ -64,11 +64,9 @@ pub enum Request {
 /// Why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// M1.
-    #[error(
-        "ranges change only at feature level 1, and election-timeout at level 2: the cluster enables a level once every node is running and upgraded"
-    )]
-    Level,
+    /// This core has not read the catalog yet.
+    #[error("this node is still starting: try again")]
+    Starting,
     /// The slot cannot be a boundary.
     #[error("slot {0} cannot begin a range: name a slot from 1 to {last}", last = SLOT_COUNT - 1)]
     Slot(u16),
@@ -176,9 +174,6 @@ impl Catalog {
         members: &Members,
         now_ms: u64,
     ) -> Result<u64, Refusal> {
-        if members.level < Level::OPERATIONS {
-            return Err(Refusal::Level);
-        }
         let member = |node: u64| match members.has(NodeId(node)) {
             true if members.is_reader(NodeId(node)) => Err(Refusal::Reader(node)),
             true => Ok(()),
@@ -218,11 +213,7 @@ impl Catalog {
                 (group, None, to_new_group(slots_of(group)?))
             }
             Request::Abandon { job } => return self.abandon(job, reason, now_ms),
-            Request::Set { ref name, .. }
-                if name == ELECTION_TIMEOUT && members.level < Level::ELECTION_TIMEOUT =>
-            {
-                return Err(Refusal::Level);
-            }
+
             Request::Set { ref name, value } => return self.set(name, value).map(|()| 0),
             Request::Decommission { node, is_leaving } => {
                 member(node)?;
@@ -372,7 +363,7 @@ mod tests {
         let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
         let layout = Layout::found(&Wanted { cores: 1, groups: Some(2), bootstrap });
         let replicas = (1..=4).map(|node| ReplicaId::new(NodeId(node), 1)).collect();
-        (Catalog::founded(&layout), Members { replicas, level: Level::OPERATIONS, ..Members::default() })
+        (Catalog::founded(&layout), Members { replicas, ..Members::default() })
     }
 
     /// S2: whatever is asked and reported, in any order, each slot has one owner.
@@ -444,8 +435,7 @@ mod tests {
         ] {
             assert_eq!(catalog.request(&request, "", &members, 0), Err(refusal));
         }
-        let old = Members { level: Level(0), ..members };
-        assert_eq!(catalog.request(&Request::Split { slot: 9000 }, "", &old, 0), Err(Refusal::Level));
+
         assert_eq!(catalog, before);
     }
 }

@@ -24,7 +24,6 @@ pub struct Delta {
     nodes: Changes<u64, NodeRecord>,
     settings: Changes<String, u64>,
     ranges_chosen: u32,
-    /// They need feature level 2.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<Edit>,
 }

@@ -78,7 +78,7 @@ pub struct Setting {
     pub help: &'static str,
 }
 
-/// The name of the only setting that needs feature level 2.
+/// The name of the setting that scales the ticks of Raft.
 pub const ELECTION_TIMEOUT: &str = "election-timeout";
 
 const ELECTION_MS: u64 = ELECTION_TICKS as u64 * TICK_MS;

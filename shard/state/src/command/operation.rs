@@ -4,7 +4,7 @@
 //! An encoded operation is a family byte, a number within the family, and its
 //! [arguments](Argument) in order. The same bytes serve as a log record, as an unlogged read and as
 //! a step of a MULTI block. A group logs operations only at feature level
-//! [`Level::OPERATIONS`](crate::members::Level::OPERATIONS).
+//! [`Level::MIN`](crate::members::Level::MIN).
 //!
 //! | family | module | operations |
 //! |---|---|---|
@@ -131,7 +131,7 @@ pub struct Operation<'a>(&'a [u8]);
 /// A decoded operation. `Exec` is not a `Step`, so blocks cannot nest.
 #[derive(Clone, Copy, Debug)]
 enum Decoded<'a> {
-    Exec(Exec<'a>),
+    Exec(#[expect(dead_code, reason = "only `Debug` reads it")] Exec<'a>),
     Step(Step<'a>),
 }
 
@@ -142,26 +142,6 @@ impl<'a> Decoded<'a> {
             opcode => Self::Step(Step::take(opcode, &mut bytes)?),
         };
         if bytes.is_empty() { Ok(decoded) } else { Err(Malformed) }
-    }
-
-    #[cold]
-    fn adds_long_member(self) -> bool {
-        use hash::Decoded::{HIncrBy, HIncrByFloat, HSet, HSetNx};
-        let step = match self {
-            Self::Exec(exec) => return exec.steps.iter().any(|(_, step)| step.adds_long_member()),
-            Self::Step(step) => step,
-        };
-        match step {
-            Step::Hash(HSet(set)) => set.pairs.iter().any(|(field, _)| is_long(field)),
-            Step::Hash(HSetNx(set)) => is_long(set.field),
-            Step::Hash(HIncrBy(increment)) => is_long(increment.field),
-            Step::Hash(HIncrByFloat(increment)) => is_long(increment.field),
-            Step::Set(set::Decoded::SAdd(add)) => add.members.iter().any(is_long),
-            Step::SortedSet(sorted_set::Decoded::ZAdd(add)) => {
-                add.entries.iter().any(|(_, member)| is_long(member))
-            }
-            _ => false,
-        }
     }
 }
 
@@ -209,29 +189,6 @@ impl<'a> Operation<'a> {
             (opcode, mut input) => Step::visit(opcode, &mut input, each),
         };
         visited.expect(CHECKED);
-    }
-
-    /// Whether an argument is a field or member above 32 KiB that the operation may add. That needs
-    /// feature level 2: release 0.2 would store it in another form.
-    #[inline]
-    #[must_use]
-    pub fn adds_long_member(&self) -> bool {
-        is_long(self.0) && self.decode().adds_long_member()
-    }
-
-    /// Whether release 0.2 could not decode it, or would store another form.
-    #[inline]
-    #[must_use]
-    pub fn needs_level_2(&self) -> bool {
-        match self.split() {
-            (Exec::OPCODE, input) => Self::has_level_2_step(input),
-            (opcode, _) => Step::needs_level_2(opcode) || self.adds_long_member(),
-        }
-    }
-
-    #[inline(never)]
-    fn has_level_2_step(mut input: &[u8]) -> bool {
-        Exec::take(&mut input).expect(CHECKED).steps.iter().any(|(_, step)| step.needs_level_2())
     }
 
     /// Whether it copies elements from one key to another. A session can do that for any number of them.

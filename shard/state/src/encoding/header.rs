@@ -7,7 +7,6 @@ use pinion_lsm::Timestamp;
 
 use crate::encoding::key::Keyspace;
 use crate::limits::EXEC_LEVEL;
-use crate::membership::members::Level;
 use crate::{CoreId, NodeId, RangeId, ReplyTo};
 
 /// The first four bytes of a batch, as a little-endian number: "PINB".
@@ -87,15 +86,6 @@ impl Kind {
     #[must_use]
     pub const fn is_answered(self) -> bool {
         matches!(self, Self::Commands | Self::Operations)
-    }
-
-    /// The feature level that a group needs before it logs such a batch (M1).
-    #[must_use]
-    pub const fn level(self) -> Level {
-        match self {
-            Self::Commands | Self::Control => Level(0),
-            Self::Operations | Self::Maintenance => Level::OPERATIONS,
-        }
     }
 
     pub(crate) const fn decode(code: u8) -> Option<Self> {

@@ -23,7 +23,7 @@ impl Role {
     }
 }
 
-/// Names a batch across its copies. Only a cluster at feature level 1 may use it.
+/// Names a batch across its copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// One run of one core. Never 0.

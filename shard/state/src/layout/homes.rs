@@ -66,7 +66,7 @@ pub(super) fn first_configuration(voters: &Voters) -> Configuration {
     let replica = |node: &u64| ReplicaId::new(NodeId(*node), FIRST_INCARNATION);
     let replicas: Vec<_> = voters.nodes.iter().map(replica).collect();
     let placement = Placement { voters: replicas.clone(), learners: Vec::new(), is_pinned: voters.is_pinned };
-    let members = Members { replicas: replicas.clone(), level: Level::OPERATIONS, ..Members::default() };
+    let members = Members { replicas: replicas.clone(), level: Level::RELEASE_0_2, ..Members::default() };
     Configuration { members, placement: Some(placement), voters: replicas, ..Configuration::default() }
 }
 

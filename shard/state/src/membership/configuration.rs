@@ -220,12 +220,13 @@ impl Configuration {
         let goal = next.goal_given(&keeps_up);
         let (voters, new): (Vec<ReplicaId>, Vec<ReplicaId>) =
             goal.voters.iter().partition(|replica| self.voters.contains(replica));
-        // M1: who is no member any more was not asked for its level, and may still vote here.
-        next.members.level = if voters == self.voters { level } else { self.members.level };
-        // The time shift waits for its level, so the group may take it later than the list that brought it.
-        let newest = if wanted.version >= self.members.version { wanted } else { &self.members };
-        next.members.time_shift_ms =
-            if next.members.level >= Level::OPERATIONS { newest.time_shift_ms } else { 0 };
+        // M1: a removed node was not asked for its level, and may still vote here. It cannot connect
+        // without the minimum level.
+        next.members.level =
+            if voters == self.voters { level } else { self.members.level.max(level.min(Level::MIN)) };
+        if wanted.version == self.members.version {
+            next.members.time_shift_ms = wanted.time_shift_ms;
+        }
         let keeps_up = |replica: &ReplicaId| {
             self.learners.contains(replica) && (keeps_up(*replica) || planted::is("lagging-learner-promoted"))
         };
@@ -518,14 +519,15 @@ mod tests {
     /// M1: a group that is late hears at once that a voter has left and that the others have a higher level.
     #[test]
     fn a_level_waits_for_voters_that_leave() {
-        let wanted = Members { level: Level(1), time_shift_ms: -7, ..members(2, &[1, 2, 4]) };
+        let wanted = Members { level: Level::OWN, ..members(2, &[1, 2, 4]) };
         let mut now = Configuration::founded(&replicas(&[1, 2, 3]));
         now.preference = Some(Preference { replica: ReplicaId(2), is_pinned: false });
         assert_eq!(steps(now.clone(), &wanted), ["123//4", "124/123/", "124//", "124//"]);
         while let Some(next) = now.next(&wanted, EVERYWHERE, |_| true) {
-            assert_eq!((now.members.level, now.members.time_shift_ms), (Level(0), 0), "before the last step");
+            assert!(now.members.level < Level::OWN && next.members.level >= Level::MIN);
             now = next;
         }
+        assert_eq!(now.members.level, Level::OWN);
     }
 
     /// M4: what a group has begun it ends, whatever the members are meanwhile.

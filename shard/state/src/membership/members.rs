@@ -3,32 +3,27 @@
 use crate::limits::MEMBERS_MAX;
 use crate::{NodeId, ReplicaId};
 
-/// What nodes can do beyond what all of them always could. Each level includes those below; a
-/// cluster is bootstrapped at 0.
+/// A feature level: the log formats and peer messages that all members support. Each level includes
+/// those below it.
 ///
-/// What an older program cannot read or execute gets the next level, and is proposed only in a group whose
-/// [configuration](crate::Configuration) has it (M1).
+/// What the previous release cannot read or execute gets the next level. A leader proposes it only
+/// if the [configuration](crate::Configuration) of its group has that level (M1).
+///
+/// The log of a group begins at level 0 or 1. A node serves only after the level has risen to
+/// [`Level::MIN`], so the lower levels matter only for the replay of old entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Level(pub u16);
 
 impl Level {
-    /// Adds [operations](crate::operation): hashes and MULTI blocks. Allows [large](Members::is_large) clusters.
-    pub const OPERATIONS: Self = Self(1);
+    /// Adds [operations](crate::operation), databases, the catalog and [large](Members::is_large) clusters.
+    pub const RELEASE_0_2: Self = Self(1);
     /// Adds the formats of release 0.3, such as fields and members above 32 KiB, and exec level 2.
-    pub const LONG_MEMBERS: Self = Self(2);
-    /// Group 0 may hold the users and access keys of the cluster.
-    pub const ACCOUNTS: Self = Self(2);
-    /// Nodes tell each other which channels have subscribers.
-    pub const FILTERS: Self = Self(2);
-    /// The election timeout is a cluster-wide setting.
-    pub(crate) const ELECTION_TIMEOUT: Self = Self(2);
-    /// A node deletes the tree of a group that has left it. In a large cluster, data groups omit the member list.
-    pub const VACANCIES: Self = Self(2);
-    /// Nodes ask each other for their heat maps.
-    pub const LOAD_QUERIES: Self = Self(2);
+    pub const RELEASE_0_3: Self = Self(2);
     /// Adds the formats and peer messages of release 0.4, and exec level 3.
     pub const RELEASE_0_4: Self = Self(3);
-    /// The highest that this program has.
+    /// The lowest level at which this program serves, and that it accepts of a peer.
+    pub const MIN: Self = Self::RELEASE_0_3;
+    /// The highest level that this program supports.
     pub const OWN: Self = Self::RELEASE_0_4;
 
     /// The exec level at which commands run while this feature level is in force.
@@ -48,13 +43,12 @@ pub struct Members {
     pub version: u64,
     /// The replicas of the members that may vote, rising.
     pub replicas: Vec<ReplicaId>,
-    /// The level in force: all of them have said that they have it. It never falls.
+    /// The level in force. It never falls.
     pub level: Level,
     /// The oracle's time minus expiry time, in milliseconds. It is 0 until an operator
-    /// resets expiry time, which needs [`Level::OPERATIONS`].
+    /// resets expiry time.
     pub time_shift_ms: i64,
-    /// The read replicas, rising. These members are learners of every group, and never vote. They
-    /// need [`Level::OPERATIONS`].
+    /// The read replicas, rising. These members are learners of every group, and never vote.
     pub readers: Vec<ReplicaId>,
 }
 

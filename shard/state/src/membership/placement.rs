@@ -143,7 +143,7 @@ impl Rule {
         let is_new = |member: &ReplicaId| now.members.replicas.binary_search(member).is_err();
         let seats: Vec<ReplicaId> = self.ring(members).take(count).collect();
         // A group that was created at run time learns of the members only now.
-        let is_young = now.members.version == 0 && now.members.level >= Level::OPERATIONS;
+        let is_young = now.members.version == 0 && now.members.level >= Level::RELEASE_0_2;
         let grows = shares && !is_pinned && !is_young && members.len() > now.members.replicas.len();
         let mut best: Vec<ReplicaId> = self.ring(members).collect();
         tiny_sort::stable::sort_by_key(&mut best, |member| {

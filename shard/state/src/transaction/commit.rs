@@ -22,7 +22,6 @@ use crate::command::tx::effects::Share;
 use crate::limits::{
     DOUBT_MS_MAX, INHERITED_BYTES_MAX, RECORD_BYTES_MAX, RESOLVE_TRIES, TRANSACTION_PAUSE_MS,
 };
-use crate::membership::members::Level;
 use crate::operation::transaction::{Commit, Outcome, Prepare, Release, Resolve, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 
@@ -58,11 +57,7 @@ impl Ballot<'_> {
         let changes_databases = self.shares.values().any(Share::changes_databases);
         let is_small = self.shares.values().map(Share::bytes).sum::<usize>() <= INHERITED_BYTES_MAX
             && !changes_databases;
-        if is_small
-            && !secondaries.is_empty()
-            && link.level() >= Level::LONG_MEMBERS
-            && !self.has_one_log().await
-        {
+        if is_small && !secondaries.is_empty() && !self.has_one_log().await {
             return Box::pin(self.commit_staged(primary, secondaries, prepares, until)).await;
         }
         let commit = self.commit_record(primary, &secondaries);

@@ -17,7 +17,6 @@ use pinion_lsm::Timestamp;
 use crate::command::execute::Env;
 use crate::command::tx::{Context, GroupKeys, Interrupt, JobStart, Pool, Remote, Stop, Tx};
 use crate::limits::{FETCH_AHEAD_STEPS, SESSION_BYTES_MAX};
-use crate::membership::members::Level;
 use crate::operation::transaction::{AwaitLocks, Grant, Release};
 use crate::operation::{Operation, Sequence};
 use crate::transaction::commit::Ballot;
@@ -66,7 +65,7 @@ pub struct Session {
 async fn lock_declared(link: &Link, declared: &Footprint, terms: Terms) -> Result<(Remote, Grant), Abort> {
     let begin = || {
         let mut remote = Remote::new(link, terms.is_shared, terms.lease_ms);
-        remote.yields = declared.yields && link.level() >= Level::LONG_MEMBERS;
+        remote.yields = declared.yields;
         remote.preempts = declared.preempts;
         remote
     };
@@ -201,12 +200,6 @@ impl Session {
         !self.tx.has_reservation()
     }
 
-    /// Whether its exec level can run an operation.
-    #[must_use]
-    pub fn allows(&self, operation: Operation<'_>) -> bool {
-        self.tx.context().env.level >= Level::LONG_MEMBERS.exec_level() || !operation.needs_level_2()
-    }
-
     /// Begins a job. The limits on work apply to each job anew.
     pub fn begin_job(&mut self) {
         (self.job_start, self.walk) = (self.tx.begin_job(), None);
@@ -242,9 +235,6 @@ impl Session {
             if self.is_shared && operation.writes() {
                 return Err(Abort::Refused(ReplyError::ReadOnly));
             }
-            if !self.allows(operation) {
-                return Err(Abort::Refused(ReplyError::TryAgain));
-            }
             let only_key =
                 operation.first_key_and_member().and_then(|(key, _, is_only)| is_only.then_some(key));
             if !only_key.is_some_and(|key| self.remote().covers(key.position())) {
@@ -267,7 +257,7 @@ impl Session {
         keyspace: Keyspace,
         operation: Operation<'a>,
     ) -> BoxFuture<'a, Result<Vec<u8>, Abort>> {
-        if !operation.can_run_in_steps() || self.tx.context().env.level < Level::LONG_MEMBERS.exec_level() {
+        if !operation.can_run_in_steps() {
             return self.run(keyspace, operation);
         }
         self.remote().has_spilled = self.is_alone().then(|| self.is_appended.clone());

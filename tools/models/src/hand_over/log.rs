@@ -58,7 +58,7 @@ pub fn nodes_of(replicas: &[ReplicaId]) -> Set {
 }
 
 pub fn members() -> Members {
-    Members { replicas: replicas_on(Set::of(0..NODES)), level: Level::OPERATIONS, ..Members::default() }
+    Members { replicas: replicas_on(Set::of(0..NODES)), level: Level::RELEASE_0_2, ..Members::default() }
 }
 
 impl Log {

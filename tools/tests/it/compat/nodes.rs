@@ -1,8 +1,9 @@
 //! Real server processes on loopback, for the tests of this module.
 #![expect(clippy::disallowed_types, reason = "probes for free ports")]
 
+use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use pinion_protocol::resp::reply::Value;
@@ -67,13 +68,41 @@ pub fn gateway_port<'a>(site: &'a Site, node: usize, gateway: &str) -> &'a str {
 
 /// Starts all nodes and waits until every group has a leader and all of its replicas.
 pub fn start_all(site: &Site) -> Vec<Running> {
+    let running = start_some(site, site.servers.len());
+    wait_until_healthy(site);
+    running
+}
+
+/// Starts the first `count` nodes and waits until they accept clients.
+pub fn start_some(site: &Site, count: usize) -> Vec<Running> {
     let start = |node| site.start(node, &[]).expect("the server starts");
-    let mut running: Vec<Running> = (0..site.servers.len()).map(start).collect();
+    let mut running: Vec<Running> = (0..count).map(start).collect();
     for (node, process) in running.iter_mut().enumerate() {
         site.wait_for(node, process).expect("the server becomes ready");
     }
-    wait_until_healthy(site);
     running
+}
+
+/// The checksum of every file below `dir`.
+fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
+    let of_entry = |path: PathBuf| match path.is_dir() {
+        true => checksums(&path),
+        false => [(path.clone(), crc32c::crc32c(&std::fs::read(path).expect("the file is readable")))].into(),
+    };
+    std::fs::read_dir(dir).expect("it exists").flatten().flat_map(|entry| of_entry(entry.path())).collect()
+}
+
+/// Starts a node beside one of an older release. It must exit with the remedy, and leave its store as it was.
+pub fn assert_refuses_older_peer(site: &Site, node: usize) {
+    let (server, _, log) = &site.servers[node];
+    let before = checksums(&server.data_dir);
+    let mut process = site.start(node, &[]).expect("the program runs");
+    assert!(site.wait_for(node, &mut process).is_err(), "the node starts beside an older one");
+    let log = std::fs::read_to_string(log).expect("the log is readable");
+    assert!(log.contains("cannot share a cluster") && log.contains("Stop all nodes"), "{log}");
+    let mut changed = checksums(&server.data_dir);
+    changed.retain(|path, checksum| before.get(path) != Some(checksum) && !path.ends_with("LOCK"));
+    assert!(changed.is_empty(), "the refused start has changed {changed:?}");
 }
 
 pub fn wait_until_healthy(site: &Site) {

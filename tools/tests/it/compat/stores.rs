@@ -4,10 +4,14 @@
 //! in the log, and the log tail holds every write command of its release.
 
 use std::collections::BTreeMap;
+use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::Command;
 
+use pinion_protocol::handshake::Handshake;
+use pinion_protocol::packet::{self, Kind};
 use pinion_protocol::resp::reply::Value;
+use pinion_state::members::Level;
 use pinion_tools::cluster::survey::within;
 use pinion_tools::faults::site::Site;
 
@@ -136,4 +140,49 @@ fn released_cluster_stores_open_whole() {
     for release in RELEASES {
         check_store(&format!("{release}-cluster"), 3, 1);
     }
+}
+
+/// Answers one hello at `address` as a node of release 0.1 does.
+#[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "stands in for another process")]
+fn answer_as_release_0_1(address: &str) -> std::thread::JoinHandle<()> {
+    let listener = std::net::TcpListener::bind(address).expect("the port is free");
+    let old = Handshake {
+        protocol: 6,
+        protocol_min: 3,
+        level: 0,
+        version: "0.1.0".to_owned(),
+        address: address.parse().expect("it is an address"),
+        ..Handshake::of_nobody(Vec::new(), None)
+    };
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().expect("the node calls");
+        let mut welcome = Vec::new();
+        packet::put(&mut welcome, Kind::Welcome, |out| out.extend(old.to_bytes()));
+        stream.write_all(&welcome).expect("the node listens");
+        stream.read_to_end(&mut Vec::new()).expect("the node hangs up");
+    })
+}
+
+/// M1: a node refuses to start while an old node runs. Once that has stopped, two of three nodes serve everything.
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn an_old_cluster_upgrades_without_its_dead_member() {
+    let Some(program) = built::program("pinion") else { return };
+    let dir = oracle::fresh_dir("store-dead-member");
+    let contents = unpack("0f5adf6-cluster", &dir);
+    let site = nodes::site(&program, &dir, 3);
+    let old = answer_as_release_0_1(site.servers[2].0.arguments.last().expect("it ends with --node"));
+    nodes::assert_refuses_older_peer(&site, 0);
+    old.join().expect("the old node was asked");
+
+    let running = nodes::start_some(&site, 2);
+    let mut connection = Connection::to(&site, 0);
+    for (key, (value, _)) in contents {
+        assert_eq!(connection.call(&["GET", &key]), Value::Bulk(Some(value)), "{key}");
+    }
+    connection.call(&["JSON.SET", "document", "$", "1"]);
+    let info = connection.call(&["INFO", "server"]).text().unwrap_or_default();
+    assert!(info.contains(&format!("feature_level:{}\r\n", Level::OWN.0)), "{info}");
+    drop(running);
+    let _ = std::fs::remove_dir_all(&dir);
 }

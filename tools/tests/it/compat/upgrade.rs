@@ -1,4 +1,4 @@
-//! A rolling upgrade from a release to this build, under load.
+//! Upgrades from a release to this build: one node at a time from 0.3, and with all nodes stopped from older ones.
 //!
 //! The test needs the released server, which `RELEASED_SERVER` names. `tools/compat/upgrade` builds the
 //! server of each release and runs the test with it.
@@ -24,34 +24,8 @@ const KEYS_PER_STEP: usize = 200;
 const COLLECTIONS_PER_STEP: usize = 8;
 /// Increments of one counter of the load that each step waits for.
 const INCREMENTS_PER_STEP: u64 = 50;
-/// Seconds after the last upgrade within which every node must serve the new commands.
+/// Seconds after the last upgrade within which the feature level must rise.
 const ENABLE_SECONDS: u64 = 30;
-
-/// A command that a cluster may serve only when all members support it.
-struct Feature {
-    command: &'static str,
-    /// Writes `key` with the command. Returns the error reply, if any.
-    write: fn(&mut Connection, key: &str) -> Result<(), String>,
-}
-
-const FEATURES: [Feature; 3] = [
-    Feature {
-        command: "JSON.SET",
-        write: |connection, key| accepted(connection.call_once(&["JSON.SET", key, "$", "[1]"])),
-    },
-    Feature {
-        command: "HSET",
-        write: |connection, key| accepted(connection.call_once(&["HSET", key, "f", "v"])),
-    },
-    Feature {
-        command: "MULTI",
-        // Pipelining clients send the whole transaction, even if MULTI is refused.
-        write: |connection, key| {
-            let commands: [&[&str]; 4] = [&["MULTI"], &["SET", key, "1"], &["INCR", key], &["EXEC"]];
-            commands.map(|command| connection.call_once(command)).into_iter().try_for_each(accepted)
-        },
-    },
-];
 
 fn accepted(reply: Value) -> Result<(), String> {
     if let Value::Error(text) = reply { Err(text) } else { Ok(()) }
@@ -62,35 +36,12 @@ fn knows(site: &Site, node: usize, command: &str) -> bool {
     commands.iter().any(|name| name.eq_ignore_ascii_case(command))
 }
 
-/// Checks that an upgraded node of a mixed cluster refuses a feature and executes nothing.
-fn assert_refused(site: &Site, node: usize, feature: &Feature) {
-    let (mut connection, command) = (Connection::to(site, node), feature.command);
-    // Several keys, to reach groups with old leaders and with new ones.
-    for number in 0..20 {
-        let key = format!("refused:{command}:{number}");
-        let reply = (feature.write)(&mut connection, &key);
-        let error = reply.expect_err(&format!("node {node} must refuse {command} in a mixed cluster"));
-        assert!(!error.starts_with("UNKNOWN"), "node {node} may have executed {command}: {error}");
-        assert_eq!(connection.call(&["EXISTS", &key]), Value::Int(0), "the refused {command} wrote {key}");
-    }
-}
-
-fn assert_enabled(site: &Site, node: usize, feature: &Feature) {
-    let (mut connection, command) = (Connection::to(site, node), feature.command);
-    for number in 0..20 {
-        let key = format!("enabled:{command}:{node}:{number}");
-        within(ENABLE_SECONDS, || (feature.write)(&mut connection, &key))
-            .unwrap_or_else(|error| panic!("node {node} refuses {command} after the upgrade: {error}"));
-        assert_eq!(connection.call(&["EXISTS", &key]), Value::Int(1), "{command} did not write {key}");
-    }
-}
-
 /// The keys and values of one step. The longer values go to blob files.
 fn rows(step: usize) -> impl Iterator<Item = (String, String)> {
     (0..KEYS_PER_STEP).map(move |n| (format!("step:{step}:{n}"), format!("{step}-{n};").repeat(1 + 5 * n)))
 }
 
-/// Writes the rows of a step through `node`, flushes most of them, and waits for the load to progress.
+/// Writes the rows of a step through `node`, and flushes most of them.
 fn write_step(site: &Site, node: usize, step: usize) {
     let mut connection = Connection::to(site, node);
     for (number, (key, value)) in rows(step).enumerate() {
@@ -99,6 +50,10 @@ fn write_step(site: &Site, node: usize, step: usize) {
             connection.call(&["PINION", "FLUSH"]);
         }
     }
+}
+
+fn await_load(site: &Site, node: usize) {
+    let mut connection = Connection::to(site, node);
     let mut count = || connection.call(&["GET", "counter:0"]).text().and_then(|text| text.parse().ok());
     let goal = count().unwrap_or(0) + INCREMENTS_PER_STEP;
     within(WAIT_SECONDS, || count().filter(|count| *count >= goal).ok_or("no progress".to_owned()))
@@ -173,48 +128,73 @@ fn assert_empty_trees_go(site: &Site) {
     within(WAIT_SECONDS, counts).expect("the empty trees are deleted");
 }
 
-/// Replaces the nodes of `old` by those of `new`, one at a time. Returns the number of steps written.
-fn upgrade(old: &Site, new: &Site, running: &mut Vec<Running>, has_collections: bool) -> usize {
-    let missing: Vec<&Feature> = FEATURES.iter().filter(|feature| !knows(old, 0, feature.command)).collect();
-    let added = || missing.iter().copied().filter(|feature| knows(new, 0, feature.command));
+/// Stops a node. One of them crashes, so that the new server also recovers a log that was in use.
+fn stop(process: Running, node: usize) {
+    if node == 1 {
+        process.kill().expect("the node was running");
+    } else {
+        assert!(process.stop(START).expect("the node stops").success(), "node {node} failed to stop");
+    }
+}
+
+/// Replaces the running nodes by those of `new`, one at a time. Returns the number of steps written.
+fn upgrade_one_at_a_time(new: &Site, running: &mut Vec<Running>) -> usize {
     let mut step = 0;
     let mut write = |node| {
-        if has_collections {
-            write_collections(new, node, step);
-        }
+        write_collections(new, node, step);
         write_step(new, node, step);
+        await_load(new, node);
         step += 1;
     };
     for node in 0..NODES {
         write(node);
-        let process = running.remove(node);
-        // One node crashes, so that the new server also recovers a log that was in use.
-        if node == 1 {
-            process.kill().expect("the node was running");
-        } else {
-            assert!(process.stop(START).expect("the node stops").success(), "node {node} failed to stop");
-        }
+        stop(running.remove(node), node);
         write((node + 1) % NODES);
         new.tell(&format!("node {} is upgraded", node + 1)).expect("the logs are writable");
         running.insert(node, new.start(node, &[]).expect("the new server starts"));
         new.wait_for(node, &mut running[node]).expect("the new server becomes ready");
         nodes::wait_until_healthy(new);
         write(node);
-        if has_collections {
-            assert_user_works(new);
-        }
+        assert_user_works(new);
         println!("node {} runs the new server", node + 1);
-        for feature in added() {
-            if node + 1 < NODES {
-                (0..=node).for_each(|upgraded| assert_refused(new, upgraded, feature));
-                println!("{} is refused in the mixed cluster", feature.command);
-            } else {
-                (0..NODES).for_each(|upgraded| assert_enabled(new, upgraded, feature));
-                println!("{} works on all nodes", feature.command);
-            }
-        }
     }
     step
+}
+
+/// Tries to upgrade one node, returns to the release, and then upgrades with all nodes stopped. Returns the number of
+/// steps written.
+fn upgrade_all_at_once(old: &Site, new: &Site, running: &mut Vec<Running>, has_collections: bool) -> usize {
+    let write = |site, node, step| {
+        if has_collections {
+            write_collections(site, node, step);
+        }
+        write_step(site, node, step);
+    };
+    write(old, 0, 0);
+    stop(running.remove(0), 0);
+    nodes::assert_refuses_older_peer(new, 0);
+    running.insert(0, old.start(0, &[]).expect("the released server starts"));
+    old.wait_for(0, &mut running[0]).expect("the released server still opens its store");
+    write(old, 0, 1);
+
+    running.drain(..).enumerate().for_each(|(node, process)| stop(process, node));
+    // The last node is dead at first. It then returns with the old program, and at last with the new one.
+    let last = NODES - 1;
+    *running = nodes::start_some(new, last);
+    write(new, 0, 2);
+    let outdated = old.start(last, &[]).expect("the released server starts");
+    let log = || std::fs::read_to_string(&old.servers[last].2).expect("the log is readable");
+    within(WAIT_SECONDS, || log().contains("Stop all nodes").then_some(()).ok_or_else(log))
+        .expect("the old node logs the remedy");
+    stop(running.remove(0), 0);
+    running.insert(0, new.start(0, &[]).expect("the new server starts"));
+    new.wait_for(0, &mut running[0]).expect("an upgraded node restarts beside the old one");
+    drop(outdated);
+    running.push(new.start(last, &[]).expect("the new server starts"));
+    new.wait_for(last, &mut running[last]).expect("the new server becomes ready");
+    nodes::wait_until_healthy(new);
+    write(new, last, 3);
+    4
 }
 
 fn assert_rows(site: &Site, steps: usize, has_collections: bool) {
@@ -259,11 +239,10 @@ fn share_users(site: &Site, were_shared: bool) {
     assert!((0..NODES).all(has_user));
 }
 
-/// B3: the history of the load is linearizable, no acknowledged write is lost, and new commands wait for
-/// the last node.
+/// B3: no acknowledged write is lost. The history of the load during a rolling upgrade is linearizable.
 #[test]
 #[ignore = "needs a released server: run tools/compat/upgrade"]
-fn a_released_cluster_upgrades_one_node_at_a_time() {
+fn a_released_cluster_upgrades() {
     let released =
         std::env::var_os("RELEASED_SERVER").expect("RELEASED_SERVER is set: run tools/compat/upgrade");
     let current = built::program("pinion").expect("the server is built");
@@ -281,9 +260,17 @@ fn a_released_cluster_upgrades_one_node_at_a_time() {
     let mut running = nodes::start_all(&old);
     let has_collections = knows(&old, 0, "HSET");
     let shares_users = accepted(Connection::to(&old, 0).call_once(&["PINION", "USERS"])).is_ok();
-    let work = || Ok(upgrade(&old, &new, &mut running, has_collections));
-    let (steps, report) = under_load(&new, CLIENTS, 1, 0..NODES, work).expect("the history is linearizable");
-    println!("{report}");
+    let info = Connection::to(&old, 0).call(&["INFO", "server"]).text().unwrap_or_default();
+    // Releases before 0.3 do not report their level.
+    let steps = if info.contains("feature_level:") {
+        let work = || Ok(upgrade_one_at_a_time(&new, &mut running));
+        let (steps, report) =
+            under_load(&new, CLIENTS, 1, 0..NODES, work).expect("the history is linearizable");
+        println!("{report}");
+        steps
+    } else {
+        upgrade_all_at_once(&old, &new, &mut running, has_collections)
+    };
     assert_rows(&new, steps, has_collections);
 
     let level = format!("feature_level:{}\r\n", Level::OWN.0);

@@ -45,7 +45,7 @@ impl<C: Collector> Context<'_, C> {
     /// One batch covers all earlier writes, but only one blocking request.
     #[cold]
     fn acknowledge(&mut self, group: GroupId) {
-        if self.retries().terms.deadline_ms.is_none() || self.cluster.routes.is_retired(group) {
+        if self.cluster.routes.is_retired(group) {
             return;
         }
         let destination = self.destination_of(group);
@@ -58,8 +58,8 @@ impl<C: Collector> Context<'_, C> {
                 builder.take(Origin { node: self.state.node, core: self.state.core, slot: flight });
             if index == 0 {
                 self.retries().open_batch(group, flight);
-            } else if let Some(identity) = self.retries().identify_attempts(group) {
-                batch.identify(&identity);
+            } else {
+                batch.identify(&self.retries().identify_attempts(group));
             }
             self.state.outbound_buffers[destination].push_finished(group, flight, batch);
         }

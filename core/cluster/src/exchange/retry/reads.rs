@@ -158,16 +158,9 @@ impl<W: Recipient> Retries<W> {
         self.disturbances += 1;
     }
 
-    /// Whether the feature level has jobs.
-    pub const fn can_rerun_reads(&self) -> bool {
-        self.terms.deadline_ms.is_some()
-    }
-
-    /// Lets a read run again as a job, because its reply was dropped. Returns false if the read is not kept, or if the
-    /// feature level has no jobs.
+    /// Lets a read run again as a job, because its reply was dropped. Returns false if the read is not kept.
     pub fn return_answered_read(&mut self, flight: u32, index: u32) -> bool {
-        let has_jobs = self.can_rerun_reads();
-        let Some(Some(read)) = self.kept(flight).reads.reads.get(index as usize).filter(|_| has_jobs) else {
+        let Some(Some(read)) = self.kept(flight).reads.reads.get(index as usize) else {
             return false;
         };
         let group = read.group;

@@ -1,6 +1,5 @@
 //! The steps of a turn that keep new requests, send waiting ones and fail overdue ones.
 
-use pinion_state::members::Level;
 use pinion_state::{Displaced, Read, Reply, ReplyError};
 use pinion_wal::GroupId;
 
@@ -19,12 +18,11 @@ impl<C: Collector> Context<'_, C> {
         self.collector.flights().retries_mut().expect("only a member retries")
     }
 
-    /// Takes over the time, the feature level and `request-timeout` at the start of a turn.
+    /// Takes over the time and `request-timeout` at the start of a turn.
     pub fn begin_retries(&mut self, timeout_ms: u64) {
         let (Some(peering), now) = (&mut self.cluster.peering, self.clock.now.mono) else { return };
-        let has_identities = self.owner.cluster_members().level >= Level::OPERATIONS;
-        let deadline_ms =
-            has_identities.then(|| peering.oracle_time_ms(now) + timeout_ms + IDENTITY_MARGIN_MS);
+
+        let deadline_ms = peering.oracle_time_ms(now) + timeout_ms + IDENTITY_MARGIN_MS;
         let (linger_ms, routes_version) = (self.owner.linger_ms(), self.cluster.routes.version());
         let terms = &mut self.retries().terms;
         *terms = Terms { now, timeout_ms, deadline_ms, linger_ms, routes_version, ..*terms };

@@ -8,7 +8,6 @@
 //! | a batch has at most one copy in flight | each reply belongs to a known copy |
 //! | only the oldest batch is given up | a later batch waits for its direct predecessor |
 //! | a batch in doubt keeps its deadline | the group remembers it until then |
-//! | a batch without an identity is sent again only if it and all later ones were refused | nothing else keeps it from applying twice or out of order |
 
 use std::collections::VecDeque;
 
@@ -37,8 +36,8 @@ pub(super) struct KeptBatch<W> {
     pub bytes: Option<BatchBuf>,
     /// The replies that the copy in flight still owes.
     outstanding: u32,
-    /// The deadline of the last copy, if that had an identity.
-    deadline_ms: Option<u64>,
+    /// The deadline in the identity of the last copy.
+    deadline_ms: u64,
     /// Whether a copy may have been executed.
     is_in_doubt: bool,
     /// Why the last copy failed.
@@ -81,8 +80,7 @@ pub(super) struct Stream<W> {
     heard_at: Mono,
     /// How often waiting batches were sent.
     pub passes: u64,
-    /// The last batch without an identity that was not refused.
-    unrefused: u64,
+
     /// The last batch that failed in spite of retries.
     pub failed: u64,
     /// The bytes of the replies since the last acknowledgement.
@@ -105,7 +103,7 @@ impl<W> Default for Stream<W> {
             not_before: Mono(0),
             heard_at: Mono(0),
             passes: 0,
-            unrefused: 0,
+
             failed: 0,
             reply_bytes: 0,
             is_locked_out: false,
@@ -145,11 +143,9 @@ impl<W> Stream<W> {
         if !batch.is_in_doubt {
             batch.deadline_ms = terms.deadline_ms;
         }
-        if let Some(deadline_ms) = batch.deadline_ms {
-            let (session, number) = (terms.session, batch.number);
-            let distance = u32::try_from(number - oldest).unwrap_or(u32::MAX);
-            copy.identify(&Identity { session, role: Role::Writes, number, distance, deadline_ms });
-        }
+        let (session, number, deadline_ms) = (terms.session, batch.number, batch.deadline_ms);
+        let distance = u32::try_from(number - oldest).unwrap_or(u32::MAX);
+        copy.identify(&Identity { session, role: Role::Writes, number, distance, deadline_ms });
         batch.outstanding = copy.count();
         self.in_flight += 1;
     }
@@ -171,7 +167,7 @@ impl<W> Stream<W> {
         if oldest.is_in_doubt {
             return (is_over || is_late).then_some(ReplyError::Unknown);
         }
-        let is_over = is_over || is_lasting(oldest.error) || oldest.number <= self.unrefused;
+        let is_over = is_over || is_lasting(oldest.error);
         is_over.then_some(if is_late { ReplyError::TryAgain } else { oldest.error })
     }
 
@@ -198,7 +194,7 @@ impl<W: Recipient> Retries<W> {
             attempted_at: self.terms.now,
             bytes: None,
             outstanding: 0,
-            deadline_ms: None,
+            deadline_ms: 0,
             is_in_doubt: false,
             error: ReplyError::TryAgain,
             withheld: Vec::new(),
@@ -244,17 +240,15 @@ impl<W: Recipient> Retries<W> {
         let stream = self.streams.get_mut(&group).expect("the batch is kept");
         let at = stream.position(number);
         let batch = &stream.batches[at];
-        let is_identified = batch.deadline_ms.is_some();
+
         let failure = match reply {
             Reply::Error(ReplyError::Locked) => {
                 stream.is_locked_out = true;
                 Some(ReplyError::TryAgain)
             }
             Reply::Error(error @ (ReplyError::TryAgain | ReplyError::Overloaded)) => Some(error),
-            Reply::Error(error @ (ReplyError::Unknown | ReplyError::DeadlinePassed)) if is_identified => {
-                Some(error)
-            }
-            Reply::Error(error) if is_identified && is_lasting(error) => Some(error),
+            Reply::Error(error @ (ReplyError::Unknown | ReplyError::DeadlinePassed)) => Some(error),
+            Reply::Error(error) if is_lasting(error) => Some(error),
             _ => None,
         };
         let is_busy =
@@ -262,9 +256,7 @@ impl<W: Recipient> Retries<W> {
         if (failure.is_none() || is_busy) && at == 0 && command.1 != W::DISCARDED {
             stream.heard_at = self.terms.now;
         }
-        if failure.is_none() && !is_identified {
-            stream.unrefused = stream.unrefused.max(number);
-        }
+
         let failure = failure.filter(|_| command.1 != W::DISCARDED);
         if failure.is_some() && !stream.must_drain {
             // The wait for the later copies counts separately.
@@ -302,9 +294,7 @@ impl<W: Recipient> Retries<W> {
     /// Whether all batches of a group must run as jobs, because one has met an old lock. It then marks them as refused.
     pub(super) fn take_lockout(&mut self, group: GroupId) -> bool {
         let stream = self.streams.get_mut(&group).expect("it is stalled");
-        let is_certain = |batch: &KeptBatch<W>| {
-            !batch.is_in_doubt && batch.outstanding == 0 && batch.number > stream.unrefused
-        };
+        let is_certain = |batch: &KeptBatch<W>| !batch.is_in_doubt && batch.outstanding == 0;
         let returns = std::mem::take(&mut stream.is_locked_out) && stream.batches.iter().all(is_certain);
         if returns {
             stream.batches.iter_mut().for_each(|batch| batch.error = ReplyError::TryAgain);

@@ -33,7 +33,7 @@ use discovery::Lookup;
 use pinion_io::Mono;
 use pinion_io::collect::CollectTree as _;
 use pinion_protocol::endpoint::Endpoint;
-use pinion_protocol::handshake::{Change, Handshake, PROTOCOL_OF_PARTS};
+use pinion_protocol::handshake::{Change, Handshake};
 use pinion_protocol::packet::{self, BODY_BYTES_MAX, Broken, GREETING_BYTES_MAX, Kind};
 use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
 use pinion_runtime::{ConnId, Event, Inbox, Outbox};
@@ -674,9 +674,7 @@ impl Links {
                 let State::Greeting(mut stream) = std::mem::replace(&mut peer.state, State::Down(now)) else {
                     unreachable!("it was looked at")
                 };
-                if self.own.protocol_with(&handshake) >= Some(PROTOCOL_OF_PARTS) {
-                    stream.ahead_bytes_max = ahead_bytes_max;
-                }
+                stream.ahead_bytes_max = ahead_bytes_max;
                 peer.state = State::Up(stream, now.plus_millis(PING_MS));
                 (peer.missed, peer.reported_blocks) = (false, 0);
                 self.lookup.note(&handshake);

@@ -76,24 +76,6 @@ fn settings_without_effect_are_reported_and_backups_stay_off() {
 }
 
 #[test]
-fn below_feature_level_2_no_tags_or_pricing_are_stored() {
-    run(async {
-        let memory = Memory::new(1);
-        let (node, class) = (Node::new(&memory), json!({ "TableClass": "STANDARD_INFREQUENT_ACCESS" }));
-        memory.feature_level.set(1);
-        for members in [tags(&[("a", "1")]), class.clone()] {
-            node.fails("CreateTable", with(plain_table(), members), Kind::Validation, "level 2").await;
-        }
-        node.ok("CreateTable", with(indexed_table(), json!({ "TableClass": "STANDARD", "Tags": [] }))).await;
-        node.fails("TagResource", tagging(&[("a", "1")]), Kind::Validation, "level 2").await;
-        node.fails("UpdateTable", with(class, json!({ "TableName": "tab" })), Kind::Validation, "level 2")
-            .await;
-        let stored = memory.store().get(b"dynamodb/catalog", b"ttab").await.unwrap().unwrap();
-        assert!(!String::from_utf8_lossy(&stored).contains("pricing"));
-    });
-}
-
-#[test]
 fn a_small_table_is_counted_at_once_and_a_large_one_in_the_background() {
     run(async {
         let memory = Memory::new(1);

@@ -113,29 +113,11 @@ fn a_full_disk_refuses_tags_and_uploads_but_takes_rules_that_free_space() {
 }
 
 #[test]
-fn below_feature_level_2_no_tags_or_rules_are_stored() {
+fn an_untagged_object_has_the_record_of_release_0_2() {
     run(async {
-        let (world, tags) = (World::new(82).await, tagging(["a"]));
-        world.memory.feature_level.set(1);
+        let world = World::new(82).await;
         world.ok("PUT /bkt/k", &[("x-amz-tagging", "")], b"x").await;
-        let creation = format!(
-            "<CreateBucketConfiguration><Tags>{}</Tags></CreateBucketConfiguration>",
-            elements(["a"])
-        );
-        let cases: &[(&str, Pairs<'_>, &str)] = &[
-            ("PUT /bkt/k", &[("x-amz-tagging", "a=b")], ""),
-            ("POST /bkt/k?uploads", &[("x-amz-tagging", "a=b")], ""),
-            ("PUT /bkt/k?tagging", &[], &tags),
-            ("PUT /bkt?tagging", &[], &tags),
-            ("PUT /new", &[], &creation),
-            ("PUT /bkt?lifecycle", &[], super::lifecycle::RULES),
-            ("PUT /bkt?cors", &[], super::cors::RULES),
-        ];
-        for (line, headers, body) in cases {
-            let answer = world.ask(line, headers, body.as_bytes()).await;
-            assert!(answer.status == 501 && answer.all("Message")[0].contains("level 2"), "{line}");
-        }
-        // As in release 0.2, the record ends with the inline bytes and an empty list of blobs.
+        // The record ends with the inline bytes and an empty list of blobs.
         let records = world.nodes[0].store.read(Range::prefixed(KEY, b"", 9)).await.unwrap();
         assert!(records.len() == 1 && records[0].1.ends_with(b"\x01x\0"));
     });

@@ -175,24 +175,6 @@ fn the_reuse_period_of_kms_keys_is_stored() {
 }
 
 #[test]
-fn below_feature_level_2_a_group_is_blocked_while_any_of_its_messages_is_in_flight() {
-    run(async {
-        let (cluster, queue) = (Cluster::new(1), "jobs.fifo");
-        let node = cluster.node();
-        cluster.memory.feature_level.set(1);
-        node.create(queue, json!({})).await;
-        node.send_all(queue, &["a1", "a2", "b1", "a3"]).await;
-        let first = node.receive(queue, 2, 0).await;
-        assert_eq!((bodies(&first), node.counts(queue).await), (vec!["a1", "a2"], [2, 2, 0]));
-        node.hide(queue, &first[0], 0).await.expect("it is in flight");
-        assert_eq!(bodies(&node.receive(queue, 10, 0).await), ["b1"]);
-        node.delete(queue, &first[1]).await.expect("it is in flight");
-        assert_eq!(bodies(&node.receive(queue, 10, 0).await), ["a1", "a3"]);
-        assert_eq!(node.delete(queue, &first[0]).await, error("InvalidParameterValue"));
-    });
-}
-
-#[test]
 fn duplicates_are_dropped_for_five_minutes_within_their_scope() {
     run(async {
         let [node] = Cluster::new(1).nodes();

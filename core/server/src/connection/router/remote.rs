@@ -32,11 +32,8 @@ impl ReplyRouter {
 
     /// Whether an awaited reply may begin so, when `parts_max` parts can follow.
     fn may_begin(&mut self, flight: u32, index: u32, reply: Reply<'_>, parts_max: usize) -> bool {
-        let (has_items, elements) = match self.flights.waiter(flight, index) {
-            Waiter::Part { gathering, part } => {
-                let gathering = self.gatherings.get_mut(gathering);
-                (gathering.has_items(), gathering.elements_of(part))
-            }
+        let has_items = match self.flights.waiter(flight, index) {
+            Waiter::Part { gathering, .. } => self.gatherings.get_mut(gathering).has_items(),
             Waiter::Census { .. }
             | Waiter::Coordinator { .. }
             | Waiter::Probe { .. }
@@ -46,12 +43,10 @@ impl ReplyRouter {
             | Waiter::Discarded => {
                 return !matches!(reply, Reply::Array(_) | Reply::Page { .. });
             }
-            Waiter::Conn { .. } | Waiter::Answered => (false, None),
+            Waiter::Conn { .. } | Waiter::Answered => false,
         };
         match reply {
-            Reply::Array(count) => {
-                count as usize <= parts_max && elements.is_none_or(|asked| asked == count as usize)
-            }
+            Reply::Array(count) => count as usize <= parts_max,
             Reply::Page { count, .. } => !has_items || count as usize <= parts_max,
             _ => true,
         }

@@ -96,9 +96,7 @@ impl Context<'_> {
         }
         if now >= holder.next_renewal {
             holder.next_renewal = now.plus_millis(RENEWAL_MS);
-            if self.links().is_some_and(|links| links.has_filters()) {
-                self.bus.peers.up.clone().into_iter().for_each(|place| self.request_lease(place));
-            }
+            self.bus.peers.up.clone().into_iter().for_each(|place| self.request_lease(place));
         }
         Some(self.bus.interests.holder.next_renewal)
     }

@@ -29,7 +29,7 @@ impl World {
     fn new(seed: u64) -> Self {
         let mut replica = Replica::open(4);
         let mut configuration = Configuration::founded(&[ReplicaId(0x1_0001)]);
-        configuration.members.level = Level::OPERATIONS;
+        configuration.members.level = Level::RELEASE_0_2;
         replica
             .apply
             .submit_configuration(replica.next_index(), Term(1), configuration)

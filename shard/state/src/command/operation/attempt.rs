@@ -1,7 +1,7 @@
 //! Tries a command in its group, and returns it to its origin if it is large.
 //!
 //! The origin then runs it as a job, which writes in steps. It must hold back the later commands of the connection until
-//! the reply. This needs feature level 2.
+//! the reply.
 
 use super::{Argument, Operation, Piece, Program, geo, set, sort, sorted_set};
 use crate::command::tx::{Done, Stop, Tx};

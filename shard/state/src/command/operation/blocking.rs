@@ -15,7 +15,7 @@ use crate::{Key, KeyType, ReplyError};
 const WAKING_ENTRIES_MAX: u64 = 1_000;
 
 operations! {
-    family 10, level 2 from 8;
+    family 10;
 
     /// BLMPOP. Without a count, BLPOP and BRPOP.
     write 1 BLMPop { keys: Sequence<'a, Key<'a>>, end: End, count: Option<u64>, is_retry: bool } => blmpop;

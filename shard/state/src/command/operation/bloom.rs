@@ -43,7 +43,7 @@ struct_arguments! {
 }
 
 operations! {
-    family 17, level 2 from 1;
+    family 17;
 
     /// BF.RESERVE.
     write 1 BloomReserve { key: Key<'a>, parameters: Parameters } => boxed;

@@ -4,12 +4,12 @@
 ///
 /// Each line gives the access (`read` or `write`), the number within the family, the arguments and
 /// the function that executes the operation. Numbers and argument lists are stored in logs, so
-/// they must never change once they are released. The numbers from `level 2 from` on need feature level 2.
+/// they must never change once they are released.
 macro_rules! operations {
     (@writes read) => { false };
     (@writes write) => { true };
     (
-        family $family:literal $(, level 2 from $first_new:literal)?;
+        family $family:literal ;
         $(
             $(#[$doc:meta])*
             $access:ident $number:literal $name:ident { $($field:ident: $type:ty),* $(,)? } => $run:path;
@@ -67,11 +67,6 @@ macro_rules! operations {
 
             pub const fn writes(number: u8) -> bool {
                 $((number == $number && operations!(@writes $access)) ||)* false
-            }
-
-            #[inline]
-            pub(crate) const fn needs_level_2(_number: u8) -> bool {
-                false $(|| _number >= $first_new)?
             }
 
             /// Whether its first argument is its only key.
@@ -154,14 +149,6 @@ macro_rules! families {
             const fn writes([family, number]: [u8; 2]) -> bool {
                 match family {
                     $($module::FAMILY => $module::Decoded::writes(number),)*
-                    _ => false,
-                }
-            }
-
-            #[inline]
-            const fn needs_level_2([family, number]: [u8; 2]) -> bool {
-                match family {
-                    $($module::FAMILY => $module::Decoded::needs_level_2(number),)*
                     _ => false,
                 }
             }

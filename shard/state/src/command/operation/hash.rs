@@ -23,7 +23,7 @@ pub type Pairs<'a> = Sequence<'a, (&'a [u8], &'a [u8])>;
 pub type Fields<'a> = Sequence<'a, &'a [u8]>;
 
 operations! {
-    family 3, level 2 from 18;
+    family 3;
 
     /// HSET replies with the number of new fields. HMSET (`replies_ok`) replies with OK.
     write 1 HSet { key: Key<'a>, pairs: Pairs<'a>, replies_ok: bool } => hset;

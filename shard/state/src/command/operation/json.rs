@@ -46,7 +46,7 @@ const NO_KEY: &str = "ERR could not perform this operation on a key that doesn't
 pub type Values<'a> = Sequence<'a, &'a [u8]>;
 
 operations! {
-    family 16, level 2 from 1;
+    family 16;
 
     /// JSON.SET. NX clears `replaces`, and XX clears `adds`.
     write 1 JsonSet { key: Key<'a>, path: Path<'a>, value: &'a [u8], adds: bool, replaces: bool } => boxed;

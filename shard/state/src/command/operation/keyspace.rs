@@ -23,7 +23,7 @@ use crate::{
 };
 
 operations! {
-    family 1, level 2 from 18;
+    family 1;
 
     /// A string or keyspace write.
     write 1 Write { command: Command<'a> } => write;

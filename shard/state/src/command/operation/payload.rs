@@ -11,7 +11,7 @@ use crate::Key;
 use crate::command::tx::{Done, Tx};
 
 operations! {
-    family 12, level 2 from 4;
+    family 12;
 
     /// RESTORE. `value` is the payload between its type byte `kind` and its `version`. A `ttl_ms` of
     /// 0 means no expiry. Otherwise it is a duration, or a Unix time if it `is_absolute`.

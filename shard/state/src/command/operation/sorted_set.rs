@@ -47,7 +47,7 @@ pub mod add {
 }
 
 operations! {
-    family 6, level 2 from 19;
+    family 6;
 
     /// ZADD, ZINCRBY and GEOADD. `options` are the bits in [`add`].
     write 1 ZAdd { key: Key<'a>, options: u8, entries: Entries<'a> } => zadd;

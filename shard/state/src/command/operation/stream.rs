@@ -34,7 +34,7 @@ pub type SourcesOrLast<'a> = Sequence<'a, (Key<'a>, Option<Position>)>;
 pub type Ids<'a> = Sequence<'a, Id>;
 
 operations! {
-    family 7, level 2 from 23;
+    family 7;
 
     /// XADD. `fields` are fields and values in turn. NOMKSTREAM clears `creates`.
     write 1 XAdd { key: Key<'a>, id: NewId, creates: bool, trim: Option<Trim>, fields: Sequence<'a, &'a [u8]> } => boxed;

@@ -60,7 +60,7 @@ operations! {
     read 12 ListPins { nothing: Nothing<'a> } => unanswered;
     /// Replies with a [page](crate::snapshot::Page) of a pinned snapshot.
     read 13 ReadPage { at: u64, since: Option<u64>, from: &'a [u8] } => unanswered;
-    /// The `Prepare` of the primary in a parallel commit. This and the later messages need feature level 2.
+    /// The `Prepare` of the primary in a parallel commit.
     write 14 Stage {
         id: &'a TransactionId,
         primary: u64,
@@ -107,14 +107,6 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub fn is_transaction_message(&self) -> bool {
         self.0[0] == FAMILY
-    }
-
-    /// Whether it is a record that needs feature level 2.
-    #[inline]
-    pub(crate) fn is_level_2_record(&self) -> bool {
-        [Stage::OPCODE, Decide::OPCODE, Spill::OPCODE, super::attempt::Attempt::OPCODE]
-            .iter()
-            .any(|opcode| self.0.starts_with(opcode))
     }
 
     /// Whether [`crate::snapshot`] answers it.

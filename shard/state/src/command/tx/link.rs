@@ -227,7 +227,7 @@ impl Link {
     }
 
     pub(crate) fn level(&self) -> Level {
-        self.0.state.borrow().level
+        self.0.state.borrow().level.max(Level::MIN)
     }
 
     /// Runs a task that keeps the link from being [idle](Link::is_idle).

@@ -1,15 +1,12 @@
 //! Carries the packets of the pub/sub bus.
 //!
 //! They wait in the same queue as log entries, so heartbeats overtake them. They may fill only a
-//! part of that queue, so log entries still find room. A node receives them only if its handshake
-//! has [`PROTOCOL_OF_BUS`], or on a connection on which it has sent one itself.
+//! part of that queue, so log entries still find room.
 
 use pinion_io::Mono;
-use pinion_protocol::handshake::PROTOCOL_OF_BUS;
 use pinion_protocol::packet::Kind;
 use pinion_runtime::budget::memory_budget::OVERDRAFT_BYTES_MAX;
 use pinion_state::CoreId;
-use pinion_state::members::Level;
 
 use super::{Links, State};
 
@@ -32,21 +29,9 @@ pub(super) enum BusUse {
 }
 
 impl Links {
-    /// The places of the links that can carry the bus, ascending.
+    /// The indexes of the links that are up, ascending.
     pub fn bus_links(&self) -> impl Iterator<Item = usize> {
-        let carries = |(_, peer): &(usize, &super::Peer)| {
-            matches!(peer.state, State::Up(..))
-                && peer
-                    .handshake
-                    .as_ref()
-                    .is_some_and(|handshake| self.own.protocol_with(handshake) >= Some(PROTOCOL_OF_BUS))
-        };
-        self.peers.iter().enumerate().filter(carries).map(|(place, _)| place)
-    }
-
-    /// Whether all nodes grant leases on their filters (M1).
-    pub const fn has_filters(&self) -> bool {
-        self.own.level_in_force >= Level::FILTERS.0
+        (0..self.peers.len()).filter(|place| matches!(self.peers[*place].state, State::Up(..)))
     }
 
     /// The bytes that may wait on one link.

@@ -4,7 +4,7 @@
 //! stays small, and a node that dials every member it learns of goes once around the ring of ids.
 //!
 //! That can miss a member, for example if two nodes join at the same moment. So a core that has never reached
-//! some members puts their ids in a ping, and the answer names their endpoints. An older program sends a plain pong.
+//! some members puts their ids in a ping, and the answer names their endpoints.
 
 use pinion_io::Mono;
 use pinion_protocol::endpoint::Endpoint;

@@ -19,7 +19,7 @@ pub(super) fn announced(body: &[u8]) -> Option<Level> {
 }
 
 impl RemoteRequester {
-    /// Sends the level in force in a pong. Older programs ignore its body.
+    /// Sends the level in force in a pong.
     pub(super) fn announce(&mut self, level: Level) {
         if level > Level(0) {
             packet::put(&mut self.stream.out, Kind::Pong, |out| out.extend(level.0.to_le_bytes()));
@@ -86,11 +86,6 @@ impl Links {
         let is_fresh =
             now <= stream.heard_at.plus_millis(2 * HEARTBEAT_MS) || planted::is("level-of-a-silent-node");
         peer.handshake.as_ref().filter(|_| is_fresh).map(|handshake| Level(handshake.level))
-    }
-
-    /// Whether no member is known to lack a level.
-    pub(crate) fn may_all_have(&self, level: Level) -> bool {
-        self.handshakes().flatten().chain([&self.own]).all(|handshake| handshake.level >= level.0)
     }
 
     /// Ends the connections of a node that came back with an older program while a level came in force. The next greeting tells why.

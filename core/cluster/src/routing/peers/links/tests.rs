@@ -48,13 +48,13 @@ fn a_heartbeat_is_not_behind_bulk() {
     assert_eq!(sent(&mut links), [(2, b'h')]);
 }
 
-/// The bodies that a node with this version of the protocol receives, in their order, when a heartbeat follows a long entry, a request and a
+/// The bodies that a node receives, in their order, when a heartbeat follows a long entry, a request and a
 /// short entry by a turn.
-fn behind_a_long_entry(protocol: u32, long: &[u8]) -> Vec<Bytes> {
+fn behind_a_long_entry(long: &[u8]) -> Vec<Bytes> {
     let (mut links, mut outbox) =
         (Links::new(handshake(1), &[handshake(2).address], 2 * long.len()), Outbox::new());
     links.peers[0].state = State::Greeting(Stream::new(ConnId { slot: 2, generation: 0 }, Mono(0)));
-    let welcome = Handshake { protocol, ..handshake(2) }.to_bytes().into();
+    let welcome = handshake(2).to_bytes().into();
     links.peer_says(0, Kind::Welcome, welcome, Mono(0), &mut Vec::new()).expect("it is a member");
     links.frame(NodeId(2), Urgency::Append, long);
     assert!(links.requests(0, 1, |out| out.push(b'r')));
@@ -81,12 +81,11 @@ fn bodies(outbox: &mut Outbox) -> Vec<Bytes> {
         .collect()
 }
 
-/// O5: a heartbeat passes an entry that has begun to leave, and nothing else does. An older program is sent no parts.
+/// O5: a heartbeat passes an entry that has begun to leave, and nothing else does.
 #[test]
 fn a_heartbeat_passes_a_long_entry() {
     let long: Vec<u8> = (0..=250).cycle().take(5 * AHEAD_BYTES_MAX / 2).collect();
-    assert!(behind_a_long_entry(PROTOCOL_OF_PARTS, &long) == [b"h", &long[..], b"r", b"a"]);
-    assert!(behind_a_long_entry(PROTOCOL_OF_PARTS - 1, &long) == [&long[..], b"r", b"a", b"h"]);
+    assert!(behind_a_long_entry(&long) == [b"h", &long[..], b"r", b"a"]);
 }
 
 /// O5: on a way that heartbeats keep full, entries and snapshots move, beside one another.
@@ -191,19 +190,6 @@ fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
         }
         assert!(now < told_at.plus_millis(SILENCE_MS_MAX));
     }
-}
-
-/// Else a founder that was interrupted, and goes on with an older program, would take the cluster without its placement.
-#[test]
-fn who_would_not_understand_a_card_is_not_shown_it() {
-    let own = handshake(1).placing(&[pinion_state::placement::VoterSet(0b111)]);
-    let (mut links, mut outbox, mut hello) = (Links::new(own, &[], SHARE), Outbox::new(), Vec::new());
-    links.come(ConnId { slot: 9, generation: 0 }, Mono(0), &mut outbox);
-    packet::put(&mut hello, Kind::Hello, |out| {
-        out.extend(Handshake { cluster: None, protocol: 4, ..handshake(2) }.to_bytes())
-    });
-    links.received(Whose::RemoteRequester(0), &hello, Mono(0), &mut outbox, &mut Vec::new());
-    assert!(matches!(outbox.drain().next(), Some(Action::Send(_, bytes)) if bytes[8] == Kind::Refusal as u8));
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn exec_level_1_keeps_strings_whole_and_limits_them_to_16_mib() {
         builder.push_operation(set_bit(offset).as_operation());
     }
     let mut batch = builder.finish(Kind::Operations, crate::apply::tests::replica::origin());
-    batch.stamp_at(Level::OPERATIONS, &Stamp { base: Timestamp(10), ..Stamp::default() });
+    batch.stamp_at(Level::RELEASE_0_2, &Stamp { base: Timestamp(10), ..Stamp::default() });
     let entry = Committed { data: batch.into_bytes().into(), ..replica.operation_entry(10, 0, &set_bit(0)) };
     assert_eq!(replica.submit(entry), [int(0), OwnedReply::Plain(Reply::Error(ReplyError::StringTooLong))]);
     let (row, cell) = (
