@@ -136,7 +136,7 @@ impl State {
             let run = |table: &TableInfo| if level == 0 { table.file } else { FileNumber(0) };
             let of_level = self.tables.values().filter(|(of, _)| *of == level).map(|(_, table)| table);
             let mut tables: Vec<&TableInfo> = of_level.collect();
-            tiny_sort::stable::sort_by(&mut tables, |a, b| (run(a), &a.min).cmp(&(run(b), &b.min)));
+            tables.sort_by(|a, b| (run(a), &a.min).cmp(&(run(b), &b.min)));
             let overlap =
                 |pair: &&[&TableInfo]| run(pair[0]) == run(pair[1]) && !pair[0].ends_before(&pair[1].min);
             if let Some(pair) = tables.windows(2).find(overlap) {

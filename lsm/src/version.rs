@@ -55,9 +55,7 @@ impl Version {
         for (level, table) in tables {
             levels[level].push(table);
         }
-        tiny_sort::stable::sort_by(&mut levels[0], |a, b| {
-            (b.info.file, &a.info.min).cmp(&(a.info.file, &b.info.min))
-        });
+        levels[0].sort_by(|a, b| (b.info.file, &a.info.min).cmp(&(a.info.file, &b.info.min)));
         levels[1..].iter_mut().for_each(|level| level.sort_by(|a, b| a.info.min.cmp(&b.info.min)));
         let mut runs = stack(levels[0].iter().rev().cloned());
         runs.reverse();

@@ -84,7 +84,7 @@ fn intended_setting(name: &str) -> Option<&'static Setting> {
     let stem = name.strip_suffix("file").or_else(|| name.strip_suffix("path"));
     let sorted = |text: &str| {
         let mut bytes = text.as_bytes().to_vec();
-        tiny_sort::unstable::sort(&mut bytes);
+        bytes.sort_unstable();
         bytes
     };
     let near = SETTINGS.iter().filter_map(|setting| {

@@ -76,7 +76,7 @@ impl Resources {
             ));
             cpus.truncate(count);
         }
-        tiny_sort::unstable::sort(&mut cpus);
+        cpus.sort_unstable();
         cpus
     }
 }

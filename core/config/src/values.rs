@@ -127,7 +127,7 @@ pub fn parse_cpus(text: &str, available: &[usize]) -> Result<Vec<usize>, String>
         cpus.extend(first..=last);
     }
     let mut sorted = cpus.clone();
-    tiny_sort::unstable::sort(&mut sorted);
+    sorted.sort_unstable();
     sorted.dedup();
     let sound = sorted.len() == cpus.len() && cpus.iter().all(|cpu| available.contains(cpu));
     if sound { Ok(cpus) } else { Err(expected()) }

@@ -110,7 +110,7 @@ impl S3 {
     ) -> Rc<Self> {
         domains.push("localhost".to_owned());
         domains.iter_mut().for_each(|domain| domain.make_ascii_lowercase());
-        tiny_sort::stable::sort_by_key(&mut domains, |domain| std::cmp::Reverse(domain.len()));
+        domains.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
         let (catalog, ordered) = (Catalog::new(store.clone()), Ordered::new(store, "s3"));
         let (store, memory) = (ordered.store(), ordered.store().pool());
         let clock_checked_ms = Cell::new(None);

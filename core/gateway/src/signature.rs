@@ -148,7 +148,7 @@ impl<'a> Signature<'a> {
         let mut query: Vec<[String; 2]> = pairs
             .map(|pair| <[&str; 2]>::from(pair.split_once('=').unwrap_or((pair, ""))).map(encode))
             .collect();
-        tiny_sort::stable::sort(&mut query);
+        query.sort();
         let query = query.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&");
         let mut canonical = format!("{}\n{path}\n{query}\n", head.method).into_bytes();
         for name in self.signed_headers.split(';') {

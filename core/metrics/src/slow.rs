@@ -235,7 +235,7 @@ impl Slow {
     /// The slowest, slowest first.
     pub fn slowest(&self) -> impl Iterator<Item = &Record> {
         let mut sorted = Vec::from_iter(&self.slowest);
-        tiny_sort::unstable::sort(&mut sorted);
+        sorted.sort_unstable();
         sorted.into_iter().map(|Reverse(entry)| &*entry.2.0)
     }
 
@@ -253,7 +253,7 @@ impl Slow {
 /// Puts what several cores logged in order, newest first, and keeps what one core would.
 #[must_use]
 pub fn newest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
-    tiny_sort::stable::sort_by_key(&mut records, |record| Reverse((record.wall_ms, record.id)));
+    records.sort_by_key(|record| Reverse((record.wall_ms, record.id)));
     records.truncate(count);
     records
 }
@@ -261,7 +261,7 @@ pub fn newest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
 /// Puts the slowest of several cores in order, slowest first, and keeps `count` of them.
 #[must_use]
 pub fn slowest(mut records: Vec<Record>, count: usize) -> Vec<Record> {
-    tiny_sort::stable::sort_by_key(&mut records, |record| (Reverse(record.elapsed_nanos()), record.id));
+    records.sort_by_key(|record| (Reverse(record.elapsed_nanos()), record.id));
     records.truncate(count);
     records
 }

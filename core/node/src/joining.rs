@@ -173,9 +173,7 @@ fn handshakes(nodes: &[Endpoint], tls: Option<&NodeIdentity>) -> Result<Vec<Hand
             handshakes.push(handshake);
         }
     }
-    tiny_sort::stable::sort_by_key(&mut handshakes, |handshake| {
-        Reverse((handshake.cluster.is_some(), handshake.members_version))
-    });
+    handshakes.sort_by_key(|handshake| Reverse((handshake.cluster.is_some(), handshake.members_version)));
     if handshakes.first().is_none_or(|handshake| handshake.cluster.is_none()) {
         return Err(unreached(&caller, "none of these nodes can be reached, or none belongs to a cluster"));
     }

@@ -79,7 +79,7 @@ fn forget_oldest(data_dir: &Path) {
     let names = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
     let mut reports: Vec<String> =
         names.filter_map(|entry| entry.file_name().into_string().ok()).filter(is_report).collect();
-    tiny_sort::unstable::sort(&mut reports);
+    reports.sort_unstable();
     for old in reports.iter().rev().skip(REPORTS_MAX) {
         #[expect(clippy::disallowed_methods, reason = "no file of the disk seam")]
         let _ = std::fs::remove_file(data_dir.join(old));

@@ -31,7 +31,7 @@ pub(super) fn preferred(cpus: &[usize], read: Read<'_>) -> Vec<usize> {
     };
     let online = list(read, "node/online").into_iter().flatten();
     let mut nodes = Vec::from_iter(online.map(|node| usable(format!("node/node{node}/cpulist"))));
-    tiny_sort::stable::sort_by_key(&mut nodes, |node| Reverse(node.len()));
+    nodes.sort_by_key(|node| Reverse(node.len()));
     let mut ranked = Vec::from_iter(cpus.iter().map(|&cpu| {
         let siblings = usable(format!("cpu/cpu{cpu}/topology/thread_siblings_list"));
         (
@@ -40,6 +40,6 @@ pub(super) fn preferred(cpus: &[usize], read: Read<'_>) -> Vec<usize> {
             cpu,
         )
     }));
-    tiny_sort::unstable::sort(&mut ranked);
+    ranked.sort_unstable();
     ranked.into_iter().map(|(.., cpu)| cpu).collect()
 }

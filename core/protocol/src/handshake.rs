@@ -331,7 +331,7 @@ impl Handshake {
         self.members_version = members.version;
         self.level_in_force = members.level.0;
         self.members = nodes_of(&members.all().collect::<Vec<_>>());
-        tiny_sort::unstable::sort(&mut self.members);
+        self.members.sort_unstable();
         self.readers = nodes_of(&members.readers);
     }
 
@@ -346,7 +346,7 @@ impl Handshake {
         }
         let sorted = |handshake: &Self| {
             let mut nodes = handshake.listed();
-            tiny_sort::unstable::sort(&mut nodes);
+            nodes.sort_unstable();
             nodes
         };
         if sorted(self) != sorted(other) {
@@ -430,7 +430,7 @@ pub fn member_id(text: &str) -> Option<u64> {
 #[must_use]
 pub fn cluster_of(members: &[NodeId]) -> ClusterId {
     let mut members = members.to_vec();
-    tiny_sort::unstable::sort(&mut members);
+    members.sort_unstable();
     let mut hash = Sha256::new();
     members.iter().for_each(|node| hash.update(node.0.to_le_bytes()));
     let bytes = hash.finalize();

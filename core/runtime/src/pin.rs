@@ -33,7 +33,7 @@ pub enum PinError {
 #[must_use]
 pub fn available() -> Vec<usize> {
     let mut cpus = affinity::get_thread_affinity().unwrap_or_default();
-    tiny_sort::unstable::sort(&mut cpus);
+    cpus.sort_unstable();
     cpus
 }
 

@@ -35,7 +35,7 @@ pub fn lookup(name: &HostName) -> io::Result<Vec<IpAddr>> {
     let mut addresses: Vec<IpAddr> = (name.as_str(), 0).to_socket_addrs()?.map(|found| found.ip()).collect();
     // The configuration allows plaintext peers on localhost because it is loopback.
     addresses.retain(|address| address.is_loopback() || !name.is_localhost());
-    tiny_sort::unstable::sort(&mut addresses);
+    addresses.sort_unstable();
     addresses.dedup();
     addresses.truncate(ADDRESSES_MAX);
     if addresses.is_empty() { Err(io::Error::other("it has no usable address")) } else { Ok(addresses) }

@@ -219,7 +219,7 @@ impl Node {
                 groups.ids().filter_map(|id| Some((id, groups.machine(id)?.digest()?)))
             })
             .collect();
-        tiny_sort::stable::sort_by_key(&mut digests, |(id, _)| *id);
+        digests.sort_by_key(|(id, _)| *id);
         digests
     }
 

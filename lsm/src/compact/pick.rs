@@ -91,7 +91,7 @@ fn pick_full(shape: &Shape<'_>, targets: &Targets, options: &Options) -> Option<
         .map(|level| (percent(level), level))
         .filter(|&(percent, _)| percent >= 100)
         .collect();
-    tiny_sort::stable::sort_by_key(&mut pressing, |&(percent, level)| (Reverse(percent), level));
+    pressing.sort_by_key(|&(percent, level)| (Reverse(percent), level));
     let pick = pressing.into_iter().find_map(|(percent, level)| {
         let target = shape.below(level, targets);
         let merging = if level == 0 {

@@ -55,7 +55,7 @@ impl Walls {
         let mut millis = [0; 2 * MEMBERS_MAX];
         let millis = &mut millis[..self.0.len().min(2 * MEMBERS_MAX)];
         millis.iter_mut().zip(&self.0).for_each(|(millis, wall)| *millis = wall.millis_at(now.mono));
-        tiny_sort::unstable::sort(millis);
+        millis.sort_unstable();
         match millis.get(millis.len().saturating_sub(voters / 2 + 1)) {
             Some(&wall_ms) if !are_close(wall_ms, now.wall_ms) && !planted::is("own-clock-believed") => {
                 Now { wall_ms, ..now }

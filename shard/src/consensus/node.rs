@@ -431,9 +431,9 @@ impl Node {
     /// Who votes and who listens, each list rising.
     fn configuration(&self) -> ConfState {
         let mut state = self.raw.raft.prs().conf().to_conf_state();
-        tiny_sort::unstable::sort(&mut state.voters);
-        tiny_sort::unstable::sort(&mut state.voters_outgoing);
-        tiny_sort::unstable::sort(&mut state.learners);
+        state.voters.sort_unstable();
+        state.voters_outgoing.sort_unstable();
+        state.learners.sort_unstable();
         state
     }
 

@@ -276,7 +276,7 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
     }
     let Assignment { catalog, lost, outdated, .. } = inventory.assign(&layout, &options.emptied);
     members.level = if catalog.version > 0 { level.max(Level::RELEASE_0_2) } else { level };
-    tiny_sort::stable::sort_by_key(&mut groups, |plan: &GroupPlan| plan.group);
+    groups.sort_by_key(|plan: &GroupPlan| plan.group);
     for plan in &mut groups {
         plan.slots = catalog.groups[&plan.group.0].slots.clone();
         if let Some(stop) = stops.get(&plan.group) {

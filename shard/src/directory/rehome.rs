@@ -151,7 +151,7 @@ type Logs = BTreeMap<LogId, OpenLog>;
 async fn open_logs(disk: &Disk, cores: u16, options: &pinion_wal::Options) -> Result<Logs, RehomeError> {
     let mut ids: Vec<LogId> = (0..cores).map(|core| LogId(core.into())).collect();
     ids.extend(log_ids(disk).await?);
-    tiny_sort::unstable::sort(&mut ids);
+    ids.sort_unstable();
     ids.dedup();
     let mut logs = Logs::new();
     for log in ids {
@@ -268,7 +268,7 @@ async fn release(logs: &mut Logs, moves: &[Move]) -> Result<(), RehomeError> {
         let mut stale: Vec<GroupId> = open.recovered.groups.keys().copied().collect();
         // What was carried away was taken out of the list.
         stale.extend(moves.iter().filter(|step| step.from == Some(*log)).map(|step| step.group));
-        tiny_sort::unstable::sort(&mut stale);
+        stale.sort_unstable();
         stale.dedup();
         for group in stale {
             if home.get(&group) != Some(log) {

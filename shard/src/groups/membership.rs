@@ -88,7 +88,7 @@ impl Groups {
             }
 
             members.replicas.push(ReplicaId::new(node, FIRST_INCARNATION));
-            tiny_sort::unstable::sort(&mut members.replicas);
+            members.replicas.sort_unstable();
             Ok(true)
         })
     }
@@ -109,7 +109,7 @@ impl Groups {
                 return Err(Unchanged::Readers);
             }
             members.readers.push(ReplicaId::new(node, FIRST_INCARNATION));
-            tiny_sort::unstable::sort(&mut members.readers);
+            members.readers.sort_unstable();
             Ok(true)
         })
     }

@@ -36,7 +36,7 @@ impl Planner<'_> {
     fn split(&mut self, kind: Kind, limit: u64, unit: &str, measure: impl Fn(&Range) -> (u64, Option<u32>)) {
         let ranges = &self.cluster.ranges;
         let mut excessive: Vec<_> = (0..ranges.len()).filter(|at| measure(&ranges[*at]).0 > limit).collect();
-        tiny_sort::stable::sort_by_key(&mut excessive, |index| Reverse(measure(&ranges[*index]).0));
+        excessive.sort_by_key(|index| Reverse(measure(&ranges[*index]).0));
         for index in excessive {
             let (range, (amount, median)) = (&ranges[index], measure(&ranges[index]));
             let Some(at) = median.and_then(|median| cut(range, median)) else { continue };
@@ -69,17 +69,13 @@ impl Planner<'_> {
         };
         let mut boundaries: Vec<_> = (1..ranges.len()).filter(|upper| spare > 0 && fits(upper)).collect();
         // The narrowest first, so that the remaining ranges get similar shares of new keys.
-        tiny_sort::stable::sort_by_key(&mut boundaries, |upper| {
-            ranges[*upper].bounds.end - ranges[upper - 1].bounds.start
-        });
+        boundaries.sort_by_key(|upper| ranges[*upper].bounds.end - ranges[upper - 1].bounds.start);
         for upper in boundaries {
             if spare == 0 || !self.may_start(Kind::Merge) {
                 break;
             }
             let mut pair = [upper, upper - 1];
-            tiny_sort::stable::sort_by_key(&mut pair, |index| {
-                (ranges[*index].pinned_leader.is_some(), ranges[*index].bytes)
-            });
+            pair.sort_by_key(|index| (ranges[*index].pinned_leader.is_some(), ranges[*index].bytes));
             let [source, absorber] = pair;
             if self.can_merge(source, absorber) {
                 let (small, large) = (&ranges[source], &ranges[absorber]);

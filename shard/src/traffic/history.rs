@@ -57,7 +57,7 @@ impl History {
         }
         let periods = self.records.iter().flatten().map(|record| (record.period.start, record.period.end));
         let mut periods: Vec<((u64, u64), usize)> = periods.zip(0..).collect();
-        tiny_sort::unstable::sort(&mut periods);
+        periods.sort_unstable();
         let ((_, oldest_end), oldest) = periods[0];
         if now_ms.saturating_sub(oldest_end) > AGE_MS_MAX {
             return oldest;

@@ -99,7 +99,7 @@ impl Record {
             });
             self.keys[at].counts.add(key.counts, share);
         }
-        tiny_sort::stable::sort_by(&mut self.keys, |a, b| b.counts.total().total_cmp(&a.counts.total()));
+        self.keys.sort_by(|a, b| b.counts.total().total_cmp(&a.counts.total()));
         self.keys.truncate(KEYS_MAX);
         self.keys.shrink_to(KEYS_MAX);
     }

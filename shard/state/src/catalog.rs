@@ -177,7 +177,7 @@ impl Catalog {
     pub fn ranges(&self) -> Vec<(GroupId, &GroupRecord)> {
         let owners = self.groups.iter().filter(|(_, record)| !record.slots.is_empty());
         let mut ranges: Vec<_> = owners.map(|(id, record)| (GroupId(*id), record)).collect();
-        tiny_sort::stable::sort_by_key(&mut ranges, |(_, record)| record.slots.start);
+        ranges.sort_by_key(|(_, record)| record.slots.start);
         ranges
     }
 

@@ -307,7 +307,7 @@ impl Census {
             taken_keys += self.segment_keys(range.start);
             due.push(range);
         }
-        tiny_sort::stable::sort_by_key(&mut due, |range| range.start);
+        due.sort_by_key(|range| range.start);
         due
     }
 

@@ -132,7 +132,7 @@ impl Layout {
         let Bootstrap { cluster, node, founders, replication_factor, placement } = &wanted.bootstrap;
         let replica = |&node: &NodeId| ReplicaId::new(node, FIRST_INCARNATION);
         let mut founders: Vec<ReplicaId> = founders.iter().map(replica).collect();
-        tiny_sort::unstable::sort(&mut founders);
+        founders.sort_unstable();
         let mut layout = Self {
             cluster: *cluster,
             node: *node,

@@ -271,7 +271,7 @@ impl State {
             None => self.owned.push(owned),
         }
         self.owned.retain(|owned| owned.first <= owned.last);
-        tiny_sort::stable::sort_by_key(&mut self.owned, |owned| owned.range);
+        self.owned.sort_by_key(|owned| owned.range);
         self.is_founded = true;
     }
 

@@ -104,7 +104,7 @@ impl<'a> Walk<'a> {
             .enumerate()
             .filter_map(|(index, file)| Some((self.identify(file)?, index)))
             .collect();
-        tiny_sort::stable::sort_by_key(&mut segments, |(segment, _)| segment.epoch);
+        segments.sort_by_key(|(segment, _)| segment.epoch);
         // A later segment begins at a later block; what says otherwise is missed where it should stand.
         let mut base = BlockNumber(0);
         segments.retain(|(segment, file)| {

@@ -73,7 +73,7 @@ impl Forwarder {
             } else {
                 let there = peering.groups().filter(|(_, it)| it.away == Some(place));
                 let mut led: Vec<_> = there.map(|(group, it)| (group, it.led.term)).collect();
-                tiny_sort::unstable::sort(&mut led);
+                led.sort_unstable();
                 self.breakers[place].failed(led, self.now);
             }
         }

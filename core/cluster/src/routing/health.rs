@@ -126,7 +126,7 @@ impl Health {
             (NodeId(node), timer)
         });
         self.nodes = observed.collect();
-        tiny_sort::stable::sort_by_key(&mut self.nodes, |(node, _)| *node);
+        self.nodes.sort_by_key(|(node, _)| *node);
         self.has_majority = view.reaches_majority_of(view.members);
         // A merge takes the term of a group out of the sum, so a change of the catalog counts for more.
         let terms: u64 = self.groups.iter().map(|group| group.term).sum();

@@ -117,7 +117,7 @@ impl Maps {
     /// Takes the map that clients are told from now on.
     pub(super) fn observe(&mut self, topology: &Topology, now: Mono) {
         let mut primaries = Vec::from_iter(topology.primary_ids().map(str::to_owned));
-        tiny_sort::unstable::sort(&mut primaries);
+        primaries.sort_unstable();
         if primaries.iter().any(|id| self.primaries.binary_search(id).is_err()) {
             self.widened = now;
         }

@@ -317,7 +317,7 @@ impl Topology {
     fn write_slots(&self, host: &str, encoder: &mut Encoder<'_>) {
         let mut ranges: Vec<_> =
             self.nodes.iter().flat_map(|node| node.ranges.iter().map(move |range| (*range, node))).collect();
-        tiny_sort::stable::sort_by_key(&mut ranges, |(range, _)| *range);
+        ranges.sort_by_key(|(range, _)| *range);
         // This reply has no field for health, and clients connect to every node in it.
         let replicas = self.reachable_read_replicas();
         encoder.array(ranges.len());

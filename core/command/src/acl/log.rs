@@ -161,7 +161,7 @@ fn text(bytes: &mut &[u8]) -> Vec<u8> {
 /// What one core would have kept that saw everything: newest first, at most `max`.
 #[must_use]
 pub fn merged(mut denials: Vec<Denial>, max: usize) -> Vec<Denial> {
-    tiny_sort::stable::sort_by_key(&mut denials, |denial| Reverse(denial.wall_ms));
+    denials.sort_by_key(|denial| Reverse(denial.wall_ms));
     let mut whole: Vec<Denial> = Vec::new();
     for denial in denials {
         match whole.iter_mut().rev().take(LOOKED_AT).find(|entry| entry.is_like(&denial)) {

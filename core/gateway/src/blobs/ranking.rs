@@ -23,14 +23,14 @@ fn weight(id: u128, node: u64) -> u64 {
 impl<'a> Ranking<'a> {
     pub fn new(placement: &'a Placement, id: u128) -> Self {
         let mut members = Vec::from_iter(&placement.members);
-        tiny_sort::stable::sort_by_key(&mut members, |member| (member.is_leaving, weight(id, member.node)));
+        members.sort_by_key(|member| (member.is_leaving, weight(id, member.node)));
         let mut turns = BTreeMap::<&str, u32>::new();
         let mut ranked = Vec::from_iter(members.into_iter().map(|member| {
             let turn = turns.entry(&member.zone).or_default();
             *turn = if member.zone.is_empty() { 1 } else { *turn + 1 };
             (*turn, member)
         }));
-        tiny_sort::stable::sort_by_key(&mut ranked, |&(turn, member)| (member.is_leaving, turn));
+        ranked.sort_by_key(|&(turn, member)| (member.is_leaving, turn));
         let copies = ranked.len().min(placement.copies as usize);
         Self { members: ranked.into_iter().map(|(_, member)| member).collect(), copies }
     }

@@ -142,7 +142,7 @@ impl Blobs {
         let (is_full, mut keepers) = (|node| self.failure_of(node) == Some(Failure::Full), Vec::new());
         if !is_here {
             // Any keepers will do, so ask a full node only if the others are too few.
-            tiny_sort::stable::sort_by_key(&mut higher, |node| is_full(*node));
+            higher.sort_by_key(|node| is_full(*node));
         }
         for node in higher {
             if !is_full(node) || self.call(node, Verb::Find, id, 0..0, Bytes::new()).await.is_ok() {

@@ -69,7 +69,7 @@ impl From<Vec<(String, Value)>> for Item {
     fn from(mut attributes: Vec<(String, Value)>) -> Self {
         if !attributes.is_sorted_by(|left, right| left.0 < right.0) {
             attributes.reverse();
-            tiny_sort::stable::sort_by(&mut attributes, |left, right| left.0.cmp(&right.0));
+            attributes.sort_by(|left, right| left.0.cmp(&right.0));
             attributes.dedup_by(|later, first| later.0 == first.0);
         }
         Self(compact(attributes))

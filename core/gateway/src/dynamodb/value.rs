@@ -69,7 +69,7 @@ impl<T: Ord> TryFrom<Vec<T>> for Set<T> {
     type Error = &'static str;
 
     fn try_from(mut members: Vec<T>) -> Result<Self, Self::Error> {
-        tiny_sort::unstable::sort(&mut members);
+        members.sort_unstable();
         match members.is_sorted_by(T::lt) {
             _ if members.is_empty() => Err("A set may not be empty"),
             false => Err("Input collection contains duplicates"),

@@ -75,7 +75,7 @@ impl SignedUrl {
         lines.push(self.expires.clone().into());
         let mut names = Vec::from_iter(headers.keys().map(|name| name.as_str()));
         names.retain(|name| name.starts_with("x-amz-"));
-        tiny_sort::stable::sort(&mut names);
+        names.sort();
         lines.extend(names.into_iter().map(|name| [name.as_bytes(), b":", &value(name)].concat()));
         lines.join(&b'\n')
     }

@@ -60,7 +60,7 @@ fn members(value: Value) -> Result<Vec<Value>> {
         Value::String(text) if text.is_empty() => Ok(Vec::new()),
         Value::Object(map) if map.keys().all(|key| key.parse::<u32>().is_ok()) => {
             let mut members = Vec::from_iter(map);
-            tiny_sort::stable::sort_by_key(&mut members, |(key, _)| key.parse::<u32>().ok());
+            members.sort_by_key(|(key, _)| key.parse::<u32>().ok());
             members.into_iter().map(|(_, member)| convert(member)).collect()
         }
         single => Ok(vec![convert(single)?]),

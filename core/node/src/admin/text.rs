@@ -383,7 +383,7 @@ impl Scrape {
 
     fn replicas(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut replicas: Vec<_> = self.cores.iter().flatten().flat_map(|core| &core.replicas).collect();
-        tiny_sort::stable::sort_by_key(&mut replicas, |replica| replica.group);
+        replicas.sort_by_key(|replica| replica.group);
         for (name, help, number) in REPLICAS {
             let mut family = Family::of(encoder, name, help, None, MetricType::Gauge)?;
             let labelled = replicas.iter().map(|replica| (replica.group.to_string(), number(replica)));
@@ -397,7 +397,7 @@ impl Scrape {
     /// The load of each range, by its group: they are one today.
     fn ranges(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut ranges: Vec<&RangeLoad> = self.cores.iter().flatten().flat_map(|core| &core.ranges).collect();
-        tiny_sort::stable::sort_by_key(&mut ranges, |range| range.slots.start);
+        ranges.sort_by_key(|range| range.slots.start);
         let labelled = ranges.into_iter().map(|range| (range.group.to_string(), range.load));
         let labelled = bounded(labelled, GROUPS_MAX, |sum, more| {
             sum.reads += more.reads;

@@ -496,7 +496,7 @@ impl DiskOps {
                 names.push(name);
             }
         }
-        tiny_sort::stable::sort(&mut names);
+        names.sort();
         Ok(names)
     }
 }

@@ -83,7 +83,7 @@ impl Context<'_> {
         let routes = &self.cluster.routes;
         let range = |place: usize| [routes.groups()[place].group.0, routes.slots_of(place).len() as u32];
         let mut scope: Vec<_> = self.cluster.scope(port).map(range).collect();
-        tiny_sort::unstable::sort(&mut scope);
+        scope.sort_unstable();
         scope.into_iter().flatten().flat_map(u32::to_le_bytes).chain([0]).collect()
     }
 

@@ -11,7 +11,7 @@ const SLOTS_MAX: usize = 8;
 
 /// Appends one line for each lock, oldest first.
 pub(super) fn write(mut locks: Vec<LockStatus>, out: &mut Vec<u8>) {
-    tiny_sort::stable::sort_by_key(&mut locks, |lock| Reverse(lock.age_ms));
+    locks.sort_by_key(|lock| Reverse(lock.age_ms));
     for LockStatus { group, id, state, slots, primary, age_ms } in locks.into_iter().take(LINES_MAX) {
         let word = |at: usize| u64::from_be_bytes(id.as_chunks().0[at]);
         let (owner, start, number) = (word(0), word(1), word(2));

@@ -104,7 +104,7 @@ impl Connections {
         };
         let suspects = self.router.conns.iter().filter(is_suspect);
         let mut suspects: Vec<(usize, ConnId)> = suspects.map(|conn| (conn.unsent_bytes, conn.id)).collect();
-        tiny_sort::unstable::sort(&mut suspects);
+        suspects.sort_unstable();
         while let Some((bytes, conn)) = suspects.pop().filter(|_| excess_bytes > 0) {
             excess_bytes = excess_bytes.saturating_sub(bytes);
             self.router.conns.get_mut(conn).into_iter().for_each(|connection| connection.probed_at = now);

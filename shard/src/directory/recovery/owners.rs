@@ -143,7 +143,7 @@ impl Inventory {
         let (best, (new_epoch, mut next_group)) = (self.winners(emptied), self.unused_ids(layout));
         let mut runs = runs(|slot| best[slot].1);
         // A group takes empty slots only if it keeps none of its own.
-        tiny_sort::stable::sort_by_key(&mut runs, |(_, source)| matches!(source, Source::Nothing(_)));
+        runs.sort_by_key(|(_, source)| matches!(source, Source::Nothing(_)));
         let mut ranges: BTreeMap<_, _> = self.states.keys().map(|group| (*group, 0..0)).collect_tree();
         let mut sources = BTreeMap::new();
         for (slots, source) in runs {

@@ -65,7 +65,7 @@ pub fn recover(
     for core in (0..layout.cores).rev().map(CoreId) {
         let mut groups = layout.groups_on(core);
         // The clock group lives on core 0, and must see the state of all others.
-        tiny_sort::stable::sort_by_key(&mut groups, |group| *group == CLOCK_GROUP);
+        groups.sort_by_key(|group| *group == CLOCK_GROUP);
         rewrite.core(core, &groups)?;
     }
     let layout = rewrite.settle_ranges(plan, checkpoints)?;

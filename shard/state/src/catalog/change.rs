@@ -200,7 +200,7 @@ impl Catalog {
             Request::Place { group, ref voters } => {
                 slots_of(group)?;
                 let mut voters = voters.clone();
-                tiny_sort::unstable::sort(&mut voters.nodes);
+                voters.nodes.sort_unstable();
                 voters.nodes.iter().copied().try_for_each(member)?;
                 let is_distinct = voters.nodes.is_sorted_by(|one, next| one < next);
                 if !is_distinct || !(VOTERS_MIN..=MEMBERS_MAX).contains(&voters.nodes.len()) {

@@ -179,7 +179,7 @@ pub(super) fn decode_marked(bytes: &[u8]) -> Result<(Layout, bool), FormatError>
     }
     if !joined {
         layout.founders.push(layout.replica());
-        tiny_sort::unstable::sort(&mut layout.founders);
+        layout.founders.sort_unstable();
     }
     if !layout.placement.iter().all(|set| set.fits(layout.founders.len())) {
         return Err(FormatError::Value("placement"));

@@ -113,7 +113,7 @@ impl Layout {
         homes.catalog_version = homes.catalog_version.max(catalog_version);
         homes.groups.retain(|home| groups.binary_search(&GroupId(home.group)).is_err());
         homes.groups.extend_from_slice(new);
-        tiny_sort::stable::sort_by_key(&mut homes.groups, |home| home.group);
+        homes.groups.sort_by_key(|home| home.group);
         Self { homes: Some(homes), ..self.clone() }
     }
 }

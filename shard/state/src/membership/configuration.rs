@@ -104,16 +104,14 @@ impl Configuration {
         if !self.members.is_large() {
             return Placement { voters, ..Placement::default() };
         }
-        tiny_sort::stable::sort_by_key(&mut voters, |member| {
-            (!self.voters.contains(member), !keeps_up(*member))
-        });
+        voters.sort_by_key(|member| (!self.voters.contains(member), !keeps_up(*member)));
         // A voter is demoted only if all that remain keep up. Otherwise they might have no quorum.
         let present = voters.partition_point(|member| self.voters.contains(member));
         let may_demote = keeps_up(voters[SYSTEM_VOTERS - 1]);
         let mut learners =
             voters.split_off(if may_demote { SYSTEM_VOTERS } else { present.max(SYSTEM_VOTERS) });
-        tiny_sort::unstable::sort(&mut voters);
-        tiny_sort::unstable::sort(&mut learners);
+        voters.sort_unstable();
+        learners.sort_unstable();
         Placement { voters, learners, is_pinned: false }
     }
 
@@ -208,7 +206,7 @@ impl Configuration {
             };
             let mut learners = self.learners.clone();
             learners.extend(self.outgoing.iter().filter(is_demoted));
-            tiny_sort::unstable::sort(&mut learners);
+            learners.sort_unstable();
             return Some(Self { outgoing: Vec::new(), learners, ..self.clone() });
         }
         let level = wanted.level.max(self.members.level);
@@ -239,11 +237,11 @@ impl Configuration {
                 .filter(|voter| !voters.contains(voter) && next.members.replicas.contains(voter));
             let stand_ins = leaving.copied().take(lagging.len()).collect();
             next.outgoing = std::mem::replace(&mut next.voters, [voters, promoted, stand_ins].concat());
-            tiny_sort::unstable::sort(&mut next.voters);
+            next.voters.sort_unstable();
         }
         next.learners = [lagging, goal.learners, next.members.readers.clone()].concat();
         next.learners.retain(|learner| !next.outgoing.contains(learner));
-        tiny_sort::unstable::sort(&mut next.learners);
+        next.learners.sort_unstable();
         (next != *self).then_some(next)
     }
 

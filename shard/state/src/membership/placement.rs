@@ -43,7 +43,7 @@ impl VoterSet {
     #[must_use]
     pub fn among<T: Ord + Copy>(self, all: &[T]) -> Vec<T> {
         let mut all = all.to_vec();
-        tiny_sort::unstable::sort(&mut all);
+        all.sort_unstable();
         (0..u8::BITS).zip(all).filter(|(place, _)| self.0 >> place & 1 == 1).map(|(_, node)| node).collect()
     }
 
@@ -146,11 +146,11 @@ impl Rule {
         let is_young = now.members.version == 0 && now.members.level >= Level::RELEASE_0_2;
         let grows = shares && !is_pinned && !is_young && members.len() > now.members.replicas.len();
         let mut best: Vec<ReplicaId> = self.ring(members).collect();
-        tiny_sort::stable::sort_by_key(&mut best, |member| {
+        best.sort_by_key(|member| {
             (!(grows && is_new(member) && seats.contains(member)), !voters.contains(member), !is_new(member))
         });
         voters = best.into_iter().take(count).collect();
-        tiny_sort::unstable::sort(&mut voters);
+        voters.sort_unstable();
         learners.retain(|learner| members.contains(learner) && !voters.contains(learner));
         Some(Placement { voters, learners, is_pinned })
     }
@@ -224,8 +224,8 @@ impl Order {
             return Err(Refusal::TooFew);
         }
         learners.retain(|learner| !voters.contains(learner));
-        tiny_sort::unstable::sort(&mut voters);
-        tiny_sort::unstable::sort(&mut learners);
+        voters.sort_unstable();
+        learners.sort_unstable();
         Ok(Placement { voters, learners, is_pinned: true })
     }
 }

@@ -78,7 +78,7 @@ impl FlushMarks {
     pub fn join(&mut self, other: &Self) {
         let marks = Arc::make_mut(&mut self.0);
         marks.extend(other.all());
-        tiny_sort::stable::sort_by_key(marks, |mark| (mark.at, mark.database, mark.first));
+        marks.sort_by_key(|mark| (mark.at, mark.database, mark.first));
         marks.dedup_by(|next, mark| {
             let is_same = (mark.at, mark.database, mark.last.0 + 1) == (next.at, next.database, next.first.0);
             if is_same {

@@ -258,7 +258,7 @@ impl Plan {
                 _ => steps.push(PlannedFault { at_ms, fault: Fault::Change(Change::draw(&mut rng)) }),
             }
         }
-        tiny_sort::stable::sort_by_key(&mut steps, |step| step.at_ms);
+        steps.sort_by_key(|step| step.at_ms);
         Self { seed, size, steps, operations_max: u64::MAX }
     }
 

@@ -165,7 +165,7 @@ impl DirectDisk {
                 names.push(name);
             }
         }
-        tiny_sort::stable::sort(&mut names);
+        names.sort();
         Ok(Done::Names(names))
     }
 }

@@ -427,7 +427,7 @@ impl Image {
                 open.extend(dir.seen.iter().map(|(name, node)| (join(name), *node)));
             }
         }
-        tiny_sort::stable::sort(&mut found);
+        found.sort();
         found
     }
 

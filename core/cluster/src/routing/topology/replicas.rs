@@ -61,7 +61,7 @@ impl Topology {
     /// The places of the read replicas and of the other nodes, each in the order of their ids.
     fn by_role(&self) -> (Vec<usize>, Vec<usize>) {
         let mut places: Vec<usize> = (0..self.nodes.len()).collect();
-        tiny_sort::stable::sort_by_key(&mut places, |&place| &self.nodes[place].id);
+        places.sort_by_key(|&place| &self.nodes[place].id);
         places.into_iter().partition(|&place| self.nodes[place].is_read_replica)
     }
 
@@ -123,7 +123,7 @@ impl Topology {
             if replicas.is_empty() || !primary.is_reachable() {
                 replicas = vec![place];
             }
-            tiny_sort::stable::sort_by_key(&mut replicas, |&replica| times_first[replica]);
+            replicas.sort_by_key(|&replica| times_first[replica]);
             times_first[replicas[0]] += 1;
             for (number, &replica) in (1..=entries).zip(replicas.iter().cycle()) {
                 // The digits after the node's number count its cores, and never reach this one.

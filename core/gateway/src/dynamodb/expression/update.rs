@@ -163,7 +163,7 @@ impl Update {
             seen.push(clause);
             actions.extend(parser.list(|parser| Ok((parser.path()?, Action::parse(clause, parser)?)))?);
         }
-        tiny_sort::stable::sort_by(&mut actions, |left, right| left.0.cmp(&right.0));
+        actions.sort_by(|left, right| left.0.cmp(&right.0));
         Projection::new(actions.iter().map(|(path, _)| path))?;
         Ok(Self(actions))
     }

@@ -53,7 +53,7 @@ impl Scrape {
     fn groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut groups: Vec<[u64; 4]> =
             self.cores.iter().flatten().flat_map(|core| core.storage.groups.iter().copied()).collect();
-        tiny_sort::unstable::sort(&mut groups);
+        groups.sort_unstable();
         let groups = groups.into_iter().map(|[group, numbers @ ..]| (group.to_string(), numbers));
         let groups = bounded(groups, GROUPS_MAX, |sum, more| {
             sum.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);

@@ -51,7 +51,7 @@ impl Links {
         let up = self.peers.iter().enumerate().filter(|(_, peer)| matches!(peer.state, State::Up(..)));
         let mut places =
             Vec::from_iter(up.filter_map(|(place, peer)| Some((peer.handshake.as_ref()?.node, place))));
-        tiny_sort::unstable::sort(&mut places);
+        places.sort_unstable();
         move |NodeId(node)| {
             let &(found, place) = places.get(places.partition_point(|(other, _)| *other < node))?;
             (found == node).then_some(place)
@@ -61,9 +61,7 @@ impl Links {
     /// The endpoints for this node's handshake.
     pub(super) fn successors(&self) -> Vec<Endpoint> {
         let mut handshakes: Vec<&Handshake> = self.handshakes().flatten().collect();
-        tiny_sort::stable::sort_by_key(&mut handshakes, |handshake| {
-            handshake.node.wrapping_sub(self.own.node)
-        });
+        handshakes.sort_by_key(|handshake| handshake.node.wrapping_sub(self.own.node));
         handshakes.into_iter().take(KNOWN_MAX).map(Handshake::endpoint).collect()
     }
 
@@ -76,7 +74,7 @@ impl Links {
         self.lookup.round += 1;
         let mut reached: Vec<u64> =
             self.handshakes().flatten().map(|handshake| handshake.node).chain([self.own.node]).collect();
-        tiny_sort::unstable::sort(&mut reached);
+        reached.sort_unstable();
         let missing: Vec<u64> = self
             .own
             .members

@@ -52,7 +52,7 @@ impl Links {
         let up = self.peers.iter().filter(|peer| matches!(peer.state, State::Up(..)));
         let mut reached =
             Vec::from_iter(up.filter_map(|peer| Some(peer.handshake.as_ref()?.node)).chain([self.own.node]));
-        tiny_sort::unstable::sort(&mut reached);
+        reached.sort_unstable();
         reached
     }
 

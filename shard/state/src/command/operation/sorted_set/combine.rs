@@ -161,7 +161,7 @@ async fn open<'k>(
         opened.push((Input::open(tx, key, held).await?, weight));
     }
     if combination != Combination::Difference {
-        tiny_sort::stable::sort_by_key(&mut opened, |(input, _)| input.len());
+        opened.sort_by_key(|(input, _)| input.len());
     }
     Ok(opened)
 }
