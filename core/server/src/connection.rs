@@ -163,7 +163,7 @@ impl Connections {
     /// Adjusts the memory reservations for input and output. Returns the bytes in use.
     pub fn follow_reservations(&mut self) -> usize {
         let input_bytes = self.router.counters.input_held_bytes as usize;
-        self.router.follow_lease();
+        self.router.follow_reservation();
         let counted_bytes = self.counted_input_bytes();
         let bytes_of = |conn| self.router.conns.get(conn).map_or(0, conn::Connection::input_bytes);
         self.intake.partial_commands.follow(counted_bytes, bytes_of);

@@ -174,7 +174,7 @@ impl Core {
             connections
                 .router
                 .flights
-                .enable_retries(Retries::new(session, budgets.proposals.lease().bytes()));
+                .enable_retries(Retries::new(session, budgets.proposals.reservation().bytes()));
         }
         let mut cluster = Cluster::new(
             node,

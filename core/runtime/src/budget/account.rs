@@ -52,10 +52,10 @@ pub struct Account {
 impl Account {
     pub fn new(core: CoreId, cores: u16, budgets: &Budgets, usage: &Usage) -> Self {
         Self {
-            cache: budgets.cache.lease(),
-            memtables: budgets.memtables.lease(),
-            proposals: budgets.proposals.lease(),
-            proposal_bytes_max: budgets.proposals.lease().bytes(),
+            cache: budgets.cache.reservation(),
+            memtables: budgets.memtables.reservation(),
+            proposals: budgets.proposals.reservation(),
+            proposal_bytes_max: budgets.proposals.reservation().bytes(),
             cache_claimant: Claimant::new(&budgets.cache_shares, core),
             cores: cores.into(),
             row_bytes: budgets.memtables.fair_bytes() + budgets.cache.fair_bytes(),

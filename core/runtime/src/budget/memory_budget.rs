@@ -260,10 +260,10 @@ impl Reservations {
     #[must_use]
     pub fn of(budgets: &Budgets) -> Self {
         Self {
-            cache: budgets.cache.lease(),
-            memtables: budgets.memtables.lease(),
-            proposals: budgets.proposals.lease(),
-            partial_commands: budgets.partial_commands.lease(),
+            cache: budgets.cache.reservation(),
+            memtables: budgets.memtables.reservation(),
+            proposals: budgets.proposals.reservation(),
+            partial_commands: budgets.partial_commands.reservation(),
         }
     }
 }

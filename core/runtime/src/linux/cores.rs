@@ -339,7 +339,7 @@ impl Seed {
             mesh,
             siblings,
             live,
-            tls_memory: tls_memory.lease(),
+            tls_memory: tls_memory.reservation(),
         };
         let mut host = Host::new(setup)?;
         host.pinning = super::pinning::Pinning::new(cpu, cpus);

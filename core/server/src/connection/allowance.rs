@@ -14,7 +14,7 @@ const STEP_BYTES: usize = 1 << 20;
 
 /// A reservation, and the overdraft if a connection of this core holds it.
 pub struct Allowance {
-    lease: Reservation,
+    reservation: Reservation,
     borrower: Option<(ConnId, Loan)>,
     /// The bytes that do not count against the reservation.
     lent_bytes: usize,
@@ -23,12 +23,12 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    pub const fn new(lease: Reservation) -> Self {
-        Self { covered_bytes: lease.bytes(), lease, borrower: None, lent_bytes: 0 }
+    pub const fn new(reservation: Reservation) -> Self {
+        Self { covered_bytes: reservation.bytes(), reservation, borrower: None, lent_bytes: 0 }
     }
 
-    pub const fn lease(&self) -> &Reservation {
-        &self.lease
+    pub const fn reservation(&self) -> &Reservation {
+        &self.reservation
     }
 
     /// The connection that holds the overdraft.
@@ -43,7 +43,7 @@ impl Allowance {
 
     /// The most that one connection can hold on an idle node.
     pub fn bytes_max(&self) -> usize {
-        self.lease.bytes_max().max(self.lease.overdraft_bytes())
+        self.reservation.bytes_max().max(self.reservation.overdraft_bytes())
     }
 
     /// Whether all connections together may hold `total_bytes`. Reserves what is missing.
@@ -54,7 +54,7 @@ impl Allowance {
 
     #[cold]
     fn reserve(&mut self, total_bytes: usize) -> bool {
-        let reached = self.lease.reach(total_bytes - self.lent_bytes);
+        let reached = self.reservation.reach(total_bytes - self.lent_bytes);
         self.lend(self.lent_bytes);
         reached
     }
@@ -65,7 +65,7 @@ impl Allowance {
             return false;
         }
         if self.borrower.as_ref().is_none_or(|(borrower, _)| *borrower != conn) {
-            let loan = self.is_oversized(own_bytes).then(|| self.lease.take_overdraft());
+            let loan = self.is_oversized(own_bytes).then(|| self.reservation.take_overdraft());
             let Some(loan) = loan.flatten() else { return false };
             self.borrower = Some((conn, loan));
         }
@@ -79,19 +79,19 @@ impl Allowance {
         if let Some((conn, _)) = self.borrower {
             let own_bytes = bytes_of(conn);
             self.lent_bytes = own_bytes.min(OVERDRAFT_BYTES_MAX);
-            if own_bytes == 0 || (!self.is_oversized(own_bytes) && self.lease.reach(total_bytes)) {
+            if own_bytes == 0 || (!self.is_oversized(own_bytes) && self.reservation.reach(total_bytes)) {
                 (self.borrower, self.lent_bytes) = (None, 0);
             }
         }
-        self.lease.follow(total_bytes - self.lent_bytes);
+        self.reservation.follow(total_bytes - self.lent_bytes);
         self.lend(self.lent_bytes);
     }
 
     const fn is_oversized(&self, own_bytes: usize) -> bool {
-        own_bytes > self.lease.bytes_max() / 2
+        own_bytes > self.reservation.bytes_max() / 2
     }
 
     const fn lend(&mut self, bytes: usize) {
-        (self.lent_bytes, self.covered_bytes) = (bytes, self.lease.bytes() + bytes);
+        (self.lent_bytes, self.covered_bytes) = (bytes, self.reservation.bytes() + bytes);
     }
 }

@@ -93,12 +93,12 @@ impl Intake {
             released: 0,
             resuming: false,
             was_crowded: false,
-            partial_commands: Allowance::new(budgets.partial_commands.lease()),
+            partial_commands: Allowance::new(budgets.partial_commands.reservation()),
             rationed_until: None,
             parsed_bytes: 0,
             is_last_request: false,
             waiting_writer: None,
-            window_bytes_max: budgets.proposals.lease().bytes() / 4,
+            window_bytes_max: budgets.proposals.reservation().bytes() / 4,
             value_bytes_max,
         }
     }

@@ -66,7 +66,7 @@ impl Connections {
     /// Rations receives while waiting commands take half of the core's memory for input.
     #[inline]
     pub(super) fn ration_receives(&mut self, outbox: &mut Outbox) {
-        let (bytes_max, now) = (self.intake.partial_commands.lease().bytes() / 2, self.now.mono);
+        let (bytes_max, now) = (self.intake.partial_commands.reservation().bytes() / 2, self.now.mono);
         if self.router.counters.input_held_bytes as usize > bytes_max
             && self.waiting_input_bytes() > bytes_max
         {
@@ -112,7 +112,7 @@ impl Connections {
         if connection.input_need == 0 || connection.stalled {
             return;
         }
-        let share = self.intake.partial_commands.lease().bytes() / self.router.conns.len().max(1);
+        let share = self.intake.partial_commands.reservation().bytes() / self.router.conns.len().max(1);
         if connection.input.len() > share.min(INPUT_FLOOR_BYTES) && !self.has_room_for_input(conn) {
             self.router.counters.inputs_refused += 1;
             self.refuse_input(conn, |encoder| encoder.error(NO_MEMORY));

@@ -192,7 +192,7 @@ impl ReplyRouter {
     /// replies with values become errors.
     #[must_use]
     pub fn new(core: CoreId, cores: u16, budgets: &Budgets) -> Self {
-        let awaited_max = (budgets.proposals.lease().bytes() / AWAITED_BYTES).max(AWAITED_MIN);
+        let awaited_max = (budgets.proposals.reservation().bytes() / AWAITED_BYTES).max(AWAITED_MIN);
         Self {
             core,
             cores,
@@ -223,7 +223,7 @@ impl ReplyRouter {
             made: Made::default(),
             awaited_bytes: 0,
             gathered_bytes: 0,
-            send_buffers: Allowance::new(budgets.send_buffers.lease()),
+            send_buffers: Allowance::new(budgets.send_buffers.reservation()),
             overflow: overflow::Overflow::default(),
             message_reserve: message_reserve::MessageReserve::default(),
             is_script_reply: false,
@@ -317,13 +317,13 @@ impl ReplyRouter {
     /// Bytes that may yet be left untaken before that is half of what this core can have for replies.
     #[must_use]
     pub fn spare_bytes(&self) -> usize {
-        (self.send_buffers.lease().bytes_in_reach() / 2).saturating_sub(self.unsent_bytes)
+        (self.send_buffers.reservation().bytes_in_reach() / 2).saturating_sub(self.unsent_bytes)
     }
 
     /// Whether replies of this core take from what siblings could use.
     #[must_use]
     pub const fn takes_from_siblings(&self) -> bool {
-        self.send_buffers.lease().is_above_floor()
+        self.send_buffers.reservation().is_above_floor()
             || self.send_buffers.borrower().is_some()
             || self.overflow.is_in_use
     }

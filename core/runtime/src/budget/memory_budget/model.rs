@@ -31,7 +31,7 @@ use sync::plant;
 
 /// Two cores each reserve 2 of 3 chunks, and one releases a chunk. The held and the free chunks add
 /// up to the total.
-fn two_cores_lease() {
+fn two_cores_reserve() {
     loom::model(|| {
         let pool = Pool::new(3);
         let sibling = pool.clone();
@@ -48,20 +48,20 @@ fn two_cores_lease() {
         let own = pool.take(2);
         let other = other.join().expect("the sibling ends");
         assert!(!pool.is_wanted());
-        assert_eq!(own + other + pool.free(), 3, "{own} and {other} are leased");
+        assert_eq!(own + other + pool.free(), 3, "{own} and {other} are reserved");
     });
 }
 
 /// O1: no chunk is reserved twice, and none is lost, in any interleaving.
 #[test]
-fn chunks_are_leased_once_and_none_is_lost() {
-    two_cores_lease();
+fn chunks_are_reserved_once_and_none_is_lost() {
+    two_cores_reserve();
 }
 
 #[test]
-fn a_double_lease_is_caught() {
-    plant("double-lease");
-    let caught = std::panic::catch_unwind(two_cores_lease).is_err();
+fn a_double_reservation_is_caught() {
+    plant("double-reservation");
+    let caught = std::panic::catch_unwind(two_cores_reserve).is_err();
     plant("");
     assert!(caught);
 }

@@ -31,7 +31,7 @@ impl Pool {
             if taken == 0 {
                 return 0;
             }
-            if planted("double-lease") {
+            if planted("double-reservation") {
                 self.free.store(free - taken, Ordering::Relaxed);
                 return taken;
             }

@@ -75,7 +75,7 @@ impl Budget {
 
     /// A core's reservation of this budget, which starts at its floor.
     #[must_use]
-    pub fn lease(&self) -> Reservation {
+    pub fn reservation(&self) -> Reservation {
         Reservation { budget: self.clone(), chunks: 0, share: self.fair_chunks, wants: false }
     }
 
@@ -204,25 +204,25 @@ mod tests {
     /// O1: whatever cores ask for, their reservations stay within the budget, and each always has
     /// its floor.
     #[test]
-    fn leases_stay_within_the_line() {
+    fn reservations_stay_within_the_budget() {
         for seed in 0..50 {
             let mut rng = fastrand::Rng::with_seed(seed);
             let (cores, line) = (rng.u64(1..5), rng.u64(1 << 20..1 << 30));
             let budget = Budget::shared(line, cores);
-            let mut leases: Vec<Reservation> = (0..cores).map(|_| budget.lease()).collect();
-            let floor = leases[0].bytes();
+            let mut reservations: Vec<Reservation> = (0..cores).map(|_| budget.reservation()).collect();
+            let floor = reservations[0].bytes();
             assert!(floor as u64 >= line / 2 / cores);
             for _ in 0..500 {
-                let lease = rng.usize(..leases.len());
+                let reservation = rng.usize(..reservations.len());
                 let used = rng.usize(..line as usize);
                 if rng.bool() {
-                    leases[lease].reach(used);
+                    reservations[reservation].reach(used);
                 } else {
-                    leases[lease].follow(used);
+                    reservations[reservation].follow(used);
                 }
-                let sum: usize = leases.iter().map(Reservation::bytes).sum();
+                let sum: usize = reservations.iter().map(Reservation::bytes).sum();
                 assert!(sum as u64 <= line, "seed {seed}: {sum} of {line}");
-                assert!(leases.iter().all(|lease| lease.bytes() >= floor));
+                assert!(reservations.iter().all(|reservation| reservation.bytes() >= floor));
             }
         }
     }
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn idle_budget_is_used_and_returned_when_siblings_want_it() {
         let budget = Budget::shared(64 << 20, 2);
-        let (mut first, mut second) = (budget.lease(), budget.lease());
+        let (mut first, mut second) = (budget.reservation(), budget.reservation());
         assert!(first.reach(48 << 20) && !first.reach(49 << 20));
         for _ in 0..100 {
             second.follow(40 << 20);

@@ -68,22 +68,22 @@ impl Claimant {
         Self { shares: shares.clone(), core, told: Default::default(), has_need: false }
     }
 
-    /// Has `lease` follow the share of this core; `spared` is `CacheMetrics::spared_by_tib`.
+    /// Has `reservation` follow the share of this core; `spared` is `CacheMetrics::spared_by_tib`.
     #[inline]
-    pub fn follow(&mut self, lease: &mut Reservation, spared: u64, now: Mono) {
+    pub fn follow(&mut self, reservation: &mut Reservation, spared: u64, now: Mono) {
         let (told_at, before) = self.told;
-        if lease.is_shared() && now >= told_at.plus_millis(PERIOD_MILLIS) {
+        if reservation.is_shared() && now >= told_at.plus_millis(PERIOD_MILLIS) {
             self.told = (now, spared);
             let share = self.shares.tell(self.core.0.into(), spared.wrapping_sub(before));
-            lease.set_share(share.chunks);
+            reservation.set_share(share.chunks);
             self.has_need = share.need > 0;
         }
     }
 
     /// When a core that sleeps must look whether it has to give something back, or let its need fade.
     #[must_use]
-    pub fn next_deadline(&self, lease: &Reservation) -> Option<Mono> {
-        (self.has_need || lease.is_above_floor()).then(|| self.told.0.plus_millis(PERIOD_MILLIS))
+    pub fn next_deadline(&self, reservation: &Reservation) -> Option<Mono> {
+        (self.has_need || reservation.is_above_floor()).then(|| self.told.0.plus_millis(PERIOD_MILLIS))
     }
 }
 
@@ -95,21 +95,23 @@ mod tests {
     fn the_cache_goes_to_the_core_where_it_spares_most_and_comes_back() {
         let budget = Budget::shared(64 << 20, 2);
         let (shares, mut now) = (Shares::of(&budget, 2), Mono::default());
-        let mut cores = [0, 1].map(|core| (Claimant::new(&shares, CoreId(core)), budget.lease(), 0));
+        let mut cores = [0, 1].map(|core| (Claimant::new(&shares, CoreId(core)), budget.reservation(), 0));
         // Both caches are always full.
         let mut mib_after = |seconds: u64, needs: [u64; 2]| {
             for _ in 0..10 * seconds {
                 now = now.plus_millis(100);
-                for ((claimant, lease, spared), need) in cores.iter_mut().zip(needs) {
+                for ((claimant, reservation, spared), need) in cores.iter_mut().zip(needs) {
                     *spared += 100 * need;
-                    if need > 0 || claimant.next_deadline(lease).is_some_and(|at| at <= now) {
-                        claimant.follow(lease, *spared, now);
-                        lease.follow(lease.bytes());
+                    if need > 0 || claimant.next_deadline(reservation).is_some_and(|at| at <= now) {
+                        claimant.follow(reservation, *spared, now);
+                        reservation.follow(reservation.bytes());
                     }
                 }
-                assert!(cores.iter().map(|(_, lease, _)| lease.bytes()).sum::<usize>() <= 64 << 20);
+                assert!(
+                    cores.iter().map(|(_, reservation, _)| reservation.bytes()).sum::<usize>() <= 64 << 20
+                );
             }
-            cores.each_ref().map(|(_, lease, _)| lease.bytes() >> 20)
+            cores.each_ref().map(|(_, reservation, _)| reservation.bytes() >> 20)
         };
         let even = mib_after(60, [1_000, 1_500]);
         assert!(even[0].abs_diff(even[1]) <= 2, "{even:?}");

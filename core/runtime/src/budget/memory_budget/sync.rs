@@ -5,7 +5,7 @@
 pub use std::sync::Arc;
 pub use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Whether the bug `name` is planted; the model checker plants `double-lease` in its own copy.
+/// Whether the bug `name` is planted; the model checker plants `double-reservation` in its own copy.
 #[inline]
 pub const fn planted(_name: &str) -> bool {
     false

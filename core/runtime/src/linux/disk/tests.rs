@@ -46,7 +46,7 @@ fn host_on(backend: IoBackend, root: OwnedFd, disk: Disk) -> Host {
     let options =
         HostOptions { receive_buffers: 2, receive_buffer_bytes: 64, backend, ..HostOptions::default() };
     let live = Published::new(Live::default());
-    let tls_memory = Budget::fixed(0).lease();
+    let tls_memory = Budget::fixed(0).reservation();
     Host::new(Setup { options, data_dir: Some(root), disk, mesh, siblings, live, tls_memory })
         .expect("this machine supports the back end")
 }

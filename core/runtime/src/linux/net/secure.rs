@@ -140,7 +140,7 @@ impl Secure {
         let share = |memory, limit_ms| Share { handshakes: Handshakes::new(limit_ms), memory, held_bytes: 0 };
         let shares = [
             share(Some(memory), handshake_ms),
-            share(Some(Budget::fixed(STRANGERS_BYTES_MAX).lease()), NODES_HANDSHAKE_MS),
+            share(Some(Budget::fixed(STRANGERS_BYTES_MAX).reservation()), NODES_HANDSHAKE_MS),
             share(None, NODES_HANDSHAKE_MS),
         ];
         Self { shares, scratch: Vec::new() }

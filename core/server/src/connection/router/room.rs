@@ -40,7 +40,7 @@ fn bytes_of(conns: &Conns, gatherings: &Gatherings, conn: ConnId) -> usize {
 impl ReplyRouter {
     /// Reserves the memory that the current replies need, and releases the rest. Call it at the end
     /// of a turn.
-    pub fn follow_lease(&mut self) {
+    pub fn follow_reservation(&mut self) {
         let Self { send_buffers, conns, gatherings, .. } = self;
         let used = self.unsent_bytes + self.gathered_bytes;
         send_buffers.follow(used, |conn| bytes_of(conns, gatherings, conn));
@@ -92,7 +92,7 @@ impl ReplyRouter {
     /// Replaces the budgets for replies. No reply may be on its way.
     pub(crate) fn set_budgets(&mut self, budgets: &Budgets) {
         (self.send_buffers, self.transit) =
-            (Allowance::new(budgets.send_buffers.lease()), budgets.transit.clone());
+            (Allowance::new(budgets.send_buffers.reservation()), budgets.transit.clone());
     }
 
     /// Finds memory for the reply of a write.
@@ -153,7 +153,7 @@ impl ReplyRouter {
 
     /// The unread bytes beyond half of what this core can have for replies.
     pub(crate) fn excess_bytes(&self) -> usize {
-        self.unsent_bytes.saturating_sub(self.send_buffers.lease().bytes_in_reach() / 2)
+        self.unsent_bytes.saturating_sub(self.send_buffers.reservation().bytes_in_reach() / 2)
     }
 
     pub(super) fn conn_of(&mut self, waiter: Waiter) -> Option<ConnId> {
