@@ -667,7 +667,7 @@ impl ReplyRouter {
 
     /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.
     pub fn push(&mut self, conn: ConnId, bytes: &[u8]) -> bool {
-        let admitted = self.admits(conn, bytes.len()) || self.reserve_message(conn, bytes.len());
+        let admitted = self.admits_message(conn, bytes.len());
         if admitted && let Some(connection) = self.conns.get_mut(conn) {
             let out = if self.streamed.is_midway(conn) {
                 &mut connection.ring.withheld

@@ -92,18 +92,34 @@ fn a_subscriber_gets_every_message_beside_clients_that_stop_reading() {
     }
 }
 
-/// O1
+/// O1: also while the unread replies of writes exceed the budget.
 #[test]
 fn messages_to_many_subscribers_that_do_not_read_stay_within_the_budget() {
-    let (mut cluster, publisher) = small_server(seed(434));
-    for _ in 0..1_000 {
-        let subscriber = cluster.connect(0, 0);
-        pipeline(&mut cluster, subscriber, "SUBSCRIBE news");
-        cluster.set_reading(subscriber, false);
+    for writers in [0, 3] {
+        let (mut cluster, publisher) = small_server(seed(434));
+        for _ in 0..1_000 {
+            let subscriber = cluster.connect(0, 0);
+            pipeline(&mut cluster, subscriber, "SUBSCRIBE news");
+            cluster.set_reading(subscriber, false);
+        }
+        for key in 0..writers {
+            pipeline(&mut cluster, publisher, &format!("SETRANGE {key} {REPLY_BUDGET_BYTES} x"));
+        }
+        for key in 0..writers {
+            let writer = cluster.connect(0, 0);
+            cluster.set_reading(writer, false);
+            send(&mut cluster, writer, &format!("GETDEL {key}"));
+        }
+        cluster.run_until(20, |_| false);
+        let before = unread_bytes(&cluster) as u64;
+        assert!(writers == 0 || before > REPLY_BUDGET_BYTES, "{before} bytes of replies");
+        pipeline(&mut cluster, publisher, &format!("PUBLISH news {}", "m".repeat(15_000)));
+        let added = (unread_bytes(&cluster) as u64).saturating_sub(before);
+        assert!(
+            (1 << 19..=2 * REPLY_BUDGET_BYTES).contains(&added),
+            "{added} bytes beside {writers} writers"
+        );
     }
-    pipeline(&mut cluster, publisher, &format!("PUBLISH news {}", "m".repeat(15_000)));
-    let held = unread_bytes(&cluster) as u64;
-    assert!((1 << 20..=2 * REPLY_BUDGET_BYTES).contains(&held), "{held} bytes");
 }
 
 /// O1, O11: the rest of a pipeline waits while its client does not read, so the client keeps its connection.

@@ -1,7 +1,7 @@
 //! Memory for the messages to clients that read, while other clients have filled the reply budget.
 //!
-//! A subscriber is disconnected if its message finds no room. So each core keeps [`RESERVE_BYTES`]
-//! beyond the budget, which replies cannot use.
+//! A subscriber is disconnected if its message finds no room. So each core keeps a reserve beyond
+//! the budget, which replies cannot use. It is an eighth of the core's reservation, and at least 1 MiB.
 
 use pinion_io::Mono;
 use pinion_runtime::ConnId;
@@ -10,7 +10,8 @@ use rustc_hash::FxHashMap;
 use super::ReplyRouter;
 use crate::connection::conn::UNSENT_BYTES_CROWDED;
 
-const RESERVE_BYTES: usize = 1 << 20;
+const RESERVE_PART: usize = 8;
+const RESERVE_BYTES_MIN: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct MessageReserve {
@@ -35,7 +36,8 @@ impl ReplyRouter {
         }
         let keeps_up =
             conns.get(conn).is_some_and(|connection| connection.unsent_bytes <= UNSENT_BYTES_CROWDED);
-        let has_room = keeps_up && reserve.bytes + bytes <= RESERVE_BYTES;
+        let bytes_max = RESERVE_BYTES_MIN.max(self.send_buffers.reservation().bytes() / RESERVE_PART);
+        let has_room = keeps_up && reserve.bytes + bytes <= bytes_max;
         if has_room {
             *reserve.held.entry(conn).or_default() += bytes;
             reserve.bytes += bytes;

@@ -114,22 +114,35 @@ impl ReplyRouter {
     /// Whether `conn` may get a complete reply of `bytes`.
     #[inline]
     pub(super) fn admits(&mut self, conn: ConnId, bytes: usize) -> bool {
-        bytes == 0 || self.send_buffers.reach(self.unsent_bytes + bytes) || self.overdraw(conn, bytes)
+        bytes == 0
+            || self.send_buffers.reach(self.unsent_bytes + bytes)
+            || self.overdraw(conn, bytes, LONG_BYTES)
     }
 
     /// Whether the incomplete replies of `waiter` may grow by `bytes`.
     #[inline]
     pub(super) fn admits_part(&mut self, waiter: Waiter, bytes: usize) -> bool {
         self.send_buffers.reach(self.unsent_bytes + self.gathered_bytes + bytes)
-            || self.conn_of(waiter).is_some_and(|conn| self.overdraw(conn, bytes))
+            || self.conn_of(waiter).is_some_and(|conn| self.overdraw(conn, bytes, LONG_BYTES))
     }
 
+    /// Whether `conn` may get a message of `bytes`. One publisher can reach every connection, so short messages get no
+    /// exemption from the budget. They share a reserve instead.
+    #[inline]
+    pub(super) fn admits_message(&mut self, conn: ConnId, bytes: usize) -> bool {
+        bytes == 0
+            || self.send_buffers.reach(self.unsent_bytes + bytes)
+            || self.overdraw(conn, bytes, 0)
+            || self.reserve_message(conn, bytes)
+    }
+
+    /// Whether `conn` may exceed the reservation. Below `short_bytes`, an overflow does not hold it back.
     #[cold]
-    fn overdraw(&mut self, conn: ConnId, bytes: usize) -> bool {
+    fn overdraw(&mut self, conn: ConnId, bytes: usize, short_bytes: usize) -> bool {
         let own_bytes = bytes_of(&self.conns, &self.gatherings, conn) + bytes;
         let is_there = self.conns.get(conn).is_some_and(|connection| !connection.is_gone());
         // The overflow and oversized chunks leave no room at all, and must not stop clients with short replies.
-        let is_short = (self.overflow.is_in_use || self.has_streamed()) && own_bytes < LONG_BYTES;
+        let is_short = (self.overflow.is_in_use || self.has_streamed()) && own_bytes < short_bytes;
         let admitted = is_there && (is_short || self.send_buffers.overdraw(conn, own_bytes));
         // Disconnecting other clients does not help a reply that is too large by itself.
         if is_there && !admitted && own_bytes <= self.send_buffers.bytes_max() {
