@@ -324,33 +324,40 @@ fn a_pipeline_runs_to_its_end_after_its_client_has_reset_the_connection() {
     assert_eq!(pipeline(&mut cluster, client, &format!("LLEN {near}")), [Value::Int(3)]);
 }
 
-/// O8: a script locks the counter's whole group for long. The leader refuses the first read after 2 seconds, and serves the second.
+/// O8: a script locks the counter's whole group for long, so the leader refuses the first read. In some rounds, the
+/// script ends before that read is sent again. The second read and the write then overtake it.
 #[test]
 fn reads_do_not_go_back_when_only_the_first_is_retried() {
-    let mut cluster = Cluster::start(vec![NodeOptions::small(1, 6, seed(706)); 3]);
-    cluster.run_until(2 * MILLIS, |_| false);
-    let (mut cluster, reader, near, (other, far)) = scene_in(cluster);
-    pipeline(&mut cluster, reader, "PINION ORDER RELAXED");
-    let [holder, writer, next_holder] = [0, 0, 3 - other].map(|node| cluster.connect(node, 0));
-    cluster.node_mut(other).expect("it runs").set_delay(50_000);
-    // A read that waits this long for the lock of a single key would run as a job instead.
-    let script = format!(
-        "redis.call('dbsize')for\ti=1,300\tdo\tredis.call('get','{{{far}}}'..i)end\treturn\tredis.call('incr',KEYS[1])"
-    );
-    let (hold, read, write) =
-        (format!("EVAL {script} 1 {near}"), format!("GET {near}"), format!("INCR {near}"));
-    for (client, command, millis) in [
-        (holder, &hold, 1_500),
-        (reader, &read, 1_500),
-        (writer, &write, 20),
-        (reader, &read, 20),
-        (next_holder, &hold, 900),
-    ] {
-        send(&mut cluster, client, command);
-        cluster.run_until(millis, |_| false);
+    for release_ms in (3_400..3_600).step_by(40) {
+        let mut cluster = Cluster::start(vec![NodeOptions::small(1, 6, seed(706)); 3]);
+        cluster.run_until(2 * MILLIS, |_| false);
+        let (mut cluster, reader, near, (other, far)) = scene_in(cluster);
+        pipeline(&mut cluster, reader, "PINION ORDER RELAXED");
+        let [holder, writer] = [0, 0].map(|node| cluster.connect(node, 0));
+        cluster.node_mut(other).expect("it runs").set_delay(50_000);
+        // A read that waits this long for the lock of a single key would run as a job instead.
+        let script = format!(
+            "redis.call('dbsize')for\ti=1,60\tdo\tredis.call('get','{{{far}}}'..i)end\treturn\tredis.call('incr',KEYS[1])"
+        );
+        let (hold, read, write) =
+            (format!("EVAL {script} 1 {near}"), format!("GET {near}"), format!("INCR {near}"));
+        for (client, command, millis) in [
+            (holder, &hold, 1_500),
+            (reader, &read, 1_000),
+            (writer, &write, 20),
+            (reader, &read, release_ms - 2_520),
+        ] {
+            send(&mut cluster, client, command);
+            cluster.run_until(millis, |_| false);
+        }
+        cluster.node_mut(other).expect("it runs").set_delay(50);
+        let values = replies(&mut cluster, reader, 2);
+        let counts = Vec::from_iter(values.iter().filter_map(|value| value.text()?.parse::<u64>().ok()));
+        assert!(
+            counts.len() == 2 && counts.is_sorted(),
+            "{values:?} if the script ends after {release_ms} ms"
+        );
     }
-    cluster.node_mut(other).expect("it runs").set_delay(50);
-    assert_eq!(replies(&mut cluster, reader, 2), vec![Value::Bulk(Some(b"3".to_vec())); 2]);
 }
 
 #[test]

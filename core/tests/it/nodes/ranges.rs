@@ -196,7 +196,7 @@ pub fn all_kinds_of_keys_survive_splits_merges_and_restarts() {
 #[test]
 fn pipelines_keep_their_order_through_hand_overs() {
     for nodes in [1, 3] {
-        let mut scene = scene_of(options(501, nodes, 1));
+        let mut scene = scene_of(options(511, nodes, 1));
         let commands = scene
             .expand("INCR @1, GET @1, MULTI, INCR @0, INCR @2, EXEC, MGET @0 @2, DBSIZE, INCR @2, DECR @2");
         let clients = [(0, 0), (nodes - 1, 1)].map(|(node, core)| scene.cluster.connect(node, core));

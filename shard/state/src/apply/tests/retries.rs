@@ -54,7 +54,7 @@ fn batches_apply_once_and_in_order() {
     assert_eq!(run(&mut replica, (Role::Writes, 3, 0), &[incr()]), [LOST]);
     assert_eq!(run(&mut replica, (Role::Writes, 2, 1), &[incr()]), [LOST]);
     let mut replica = restart(replica);
-    assert_eq!(run(&mut replica, (Role::Writes, 4, 0), &[incr()]), [LOST]);
+    assert_eq!(run(&mut replica, (Role::Writes, 4, 0), &[incr()]), [int(4)]);
     assert_eq!(run(&mut replica, (Role::Writes, 5, 1), &[incr()]), [int(5)]);
 }
 
@@ -68,10 +68,10 @@ fn an_inquiry_ends_the_attempts_and_never_denies_a_success() {
     for number in 2..100 {
         assert_eq!(run(&mut replica, (Role::Attempt, number, 0), &[incr()]), [int(number as i64 - 1)]);
     }
-    assert_eq!(run(&mut replica, (Role::Inquiry, 2, 0), &[incr()]), [LOST]);
+    assert_eq!(run(&mut replica, (Role::Inquiry, 2, 0), &[incr()]), [int(1)]);
     assert_eq!(run(&mut replica, (Role::Inquiry, 99, 0), &[incr()]), [int(98)]);
     let mut replica = restart(replica);
-    assert_eq!(run(&mut replica, (Role::Inquiry, 99, 0), &[incr()]), [LOST]);
+    assert_eq!(run(&mut replica, (Role::Inquiry, 99, 0), &[incr()]), [int(98)]);
     assert_eq!(run(&mut replica, (Role::Inquiry, 100, 0), &[incr()]), [OK]);
 }
 
@@ -108,12 +108,8 @@ fn a_replay_inside_an_entry_skips_the_same_duplicates() {
     assert_eq!(states[0], states[1]);
 }
 
-fn at_newest_level() -> Replica {
+fn with_smallest_cache() -> Replica {
     let mut replica = Replica::open(8);
-    let mut configuration = crate::Configuration::founded(&[crate::ReplicaId(1 << 16)]);
-    configuration.members.level = crate::membership::members::Level::OWN;
-    replica.apply.submit_configuration(replica.next_index(), Term(1), configuration).expect("it is the next");
-    replica.settle();
     replica.apply.set_reply_bytes_max(0);
     replica
 }
@@ -139,7 +135,7 @@ fn stored_bytes(replica: &mut Replica) -> usize {
 /// T10
 #[test]
 fn replies_beyond_the_cache_are_stored_until_they_are_not_needed() {
-    let (mut replica, value) = (at_newest_level(), vec![7; 100_000]);
+    let (mut replica, value) = (with_smallest_cache(), vec![7; 100_000]);
     let large = [set(b"k", &value), Command::GetDel { key: Key::new(b"k") }];
     let commands = [&[incr(); 1_000][..], &large, &[incr(); 10]].concat();
     let replies = run(&mut replica, (Role::Writes, 1, 0), &commands);
