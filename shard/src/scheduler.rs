@@ -38,5 +38,5 @@ mod view;
 pub(crate) use leader::{Context, Scheduler};
 pub use leader::{Intent, NodeOutlook, Outlook};
 pub(crate) use settings::Settings;
-pub use settings::{SETTINGS, all_settings};
+
 pub use view::Health;

@@ -150,7 +150,7 @@ fn survey(held: &Held, log: LogId) -> Result<Result<Survey, OpenError>, String> 
         }
     }
     let segments: Vec<(u32, &[u8])> = segments.iter().map(|(number, bytes)| (*number, &**bytes)).collect();
-    Ok(Survey::with_keys(held.keys(), log, head.as_deref(), &segments))
+    Ok(Survey::of(held.keys(), log, head.as_deref(), &segments))
 }
 
 const fn name_of(what: RecordType) -> &'static str {
@@ -352,12 +352,6 @@ impl Verdict {
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.refused.is_empty() && self.lost.is_empty() && self.damage.is_empty() && self.unusable.is_empty()
-    }
-
-    /// Whether no byte is damaged, needed or not.
-    #[must_use]
-    pub fn is_spotless(&self) -> bool {
-        self.is_good() && self.dead.is_empty()
     }
 
     /// For people.

@@ -212,7 +212,7 @@ fn describe(held: &Held, tree: TreeId) -> Result<Result<Described, String>, Stri
     };
     let read = || -> Result<_, String> {
         let name = survey::current(tree, &file("CURRENT")?).map_err(|e| e.to_string())?;
-        Ok(survey::describe_with_keys(held.keys(), tree, &name, &file(&name)?))
+        Ok(survey::describe(held.keys(), tree, &name, &file(&name)?))
     };
     match read() {
         Ok(Err(error @ OpenError::Key { .. })) => Err(error.to_string()),

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use pinion_protocol::endpoint::{Endpoint, HostName};
-use pinion_protocol::handshake::{Change, member_id, show_sets};
+use pinion_protocol::handshake::{Change, member_id, show_placement};
 use pinion_protocol::tls::NodeFiles;
 use pinion_state::limits::{MEMBERS_MAX, NODES_MAX, REPLICATION_FACTOR, VOTER_SETS_MAX};
 use pinion_state::placement::VoterSet;
@@ -50,7 +50,7 @@ impl Nodes {
     }
 
     pub(super) fn show_placement(&self) -> String {
-        show_sets(&self.placement, &self.endpoints())
+        show_placement(&self.placement, &self.endpoints())
     }
 }
 

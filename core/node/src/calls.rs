@@ -94,8 +94,7 @@ impl<'a> Caller<'a> {
 
     fn call(&self, endpoint: &Endpoint, address: SocketAddr) -> Result<Answer, Failure> {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-        let mut call =
-            Call::begin(stream, self.tls.map(|tls| Session::dial_endpoint(tls, endpoint)).transpose()?)?;
+        let mut call = Call::begin(stream, self.tls.map(|tls| Session::dial(tls, endpoint)).transpose()?)?;
         while call.session.as_ref().is_some_and(Session::is_handshaking) {
             if !call.read()? {
                 return Err(Failure::Misfit(HUNG_UP.to_owned()));

@@ -4,7 +4,6 @@
 //! tell who is a member by now.
 
 use std::cmp::Reverse;
-use std::net::SocketAddr;
 
 use pinion_config::Nodes;
 use pinion_protocol::endpoint::Endpoint;
@@ -69,21 +68,12 @@ pub(super) fn refuse_older_peers(nodes: &Nodes, tls: Option<&NodeIdentity>) -> R
     }
 }
 
-/// Takes a member out of the cluster of these nodes. Groups that it leads go to others first, if it is there; it may be stopped as soon as
-/// none needs it any more.
-///
-/// # Errors
-/// Why it stays.
-pub fn remove(nodes: &[SocketAddr], tls: Option<&NodeIdentity>, member: u64) -> Result<(), BootstrapError> {
-    remove_at(&Endpoint::join(nodes, &[]), tls, member, false)
-}
-
-/// Like [`remove`], for nodes that may have host names. With `may_lose_objects`, a stopped member is removed even
-/// if it has the only copies of S3 objects.
+/// Removes a member from the cluster of these nodes. If it runs, its groups move to other nodes first. With
+/// `may_lose_objects`, a stopped member is removed even if it has the only copies of S3 objects.
 ///
 /// # Errors
 /// Why the member stays.
-pub fn remove_at(
+pub fn remove_member(
     nodes: &[Endpoint],
     tls: Option<&NodeIdentity>,
     member: u64,
@@ -137,22 +127,11 @@ fn unreached(caller: &Caller<'_>, outcome: &str) -> BootstrapError {
     BootstrapError::Disagreement(format!("{outcome}{reasons}"))
 }
 
-/// The members of the cluster of these nodes, by their ids, and what those say of themselves that can be reached.
+/// The ids of the members of the cluster of these nodes, with the handshakes of those that can be reached.
 ///
 /// # Errors
 /// When none of these nodes can be reached, or none belongs to a cluster.
 pub fn members(
-    nodes: &[SocketAddr],
-    tls: Option<&NodeIdentity>,
-) -> Result<Vec<(u64, Option<Handshake>)>, BootstrapError> {
-    members_at(&Endpoint::join(nodes, &[]), tls)
-}
-
-/// Like [`members`], for nodes that may have host names.
-///
-/// # Errors
-/// Those of [`members`].
-pub fn members_at(
     nodes: &[Endpoint],
     tls: Option<&NodeIdentity>,
 ) -> Result<Vec<(u64, Option<Handshake>)>, BootstrapError> {

@@ -46,7 +46,7 @@ pub use directory::{Directory, DirectoryError, LOCK_FILE};
 pub use error::NodeError;
 pub use gateway::records;
 pub use hardware::{look as look_at_hardware, resources as look_at_resources};
-pub use joining::{members, members_at, remove as remove_member, remove_at as remove_member_at};
+pub use joining::{members, remove_member};
 pub use limits::{OPEN_FILES_MIN, make_room_for};
 pub use panics::report_panics;
 pub use reload::{Load, Reload};

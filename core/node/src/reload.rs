@@ -42,8 +42,7 @@ pub fn read_identities(
     rules.identity = has_tls.then(|| Identity::load(&rules.files, read)).transpose()?;
     let Some(nodes) = &config.nodes else { return Ok(rules) };
     if config.nodes_tls.are_given() {
-        rules.node_identity =
-            Some(NodeIdentity::load_for(&rules.node_files, Some(&nodes.own_endpoint()), read)?);
+        rules.node_identity = Some(NodeIdentity::load(&rules.node_files, Some(&nodes.own_endpoint()), read)?);
         rules.node_files.check_apart(&rules.files, read)?;
     } else if rules.node_files.are_given() {
         return Err(IdentityError::Plain);

@@ -371,7 +371,7 @@ impl Handshake {
                 format!(
                     "{} has {:?}",
                     handshake.endpoint(),
-                    show_sets(&handshake.voter_sets(), &handshake.listed())
+                    show_placement(&handshake.voter_sets(), &handshake.listed())
                 )
             });
             return Some(format!(
@@ -401,14 +401,8 @@ impl Handshake {
     }
 }
 
-/// Sets of `nodes`, as a configuration names them.
-#[must_use]
-pub fn show_placement(sets: &[VoterSet], nodes: &[SocketAddr]) -> String {
-    show_sets(sets, &Endpoint::join(nodes, &[]))
-}
-
-/// [`show_placement`] for nodes that may have host names.
-pub fn show_sets(sets: &[VoterSet], nodes: &[Endpoint]) -> String {
+/// Formats sets of `nodes` as a configuration names them.
+pub fn show_placement(sets: &[VoterSet], nodes: &[Endpoint]) -> String {
     let nodes: Vec<&Endpoint> = nodes.iter().collect();
     let show =
         |set: &VoterSet| set.among(&nodes).iter().map(ToString::to_string).collect::<Vec<_>>().join("+");

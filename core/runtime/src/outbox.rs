@@ -168,15 +168,11 @@ impl Outbox {
         self.actions.push(Action::Message(to, message));
     }
 
-    /// Connects to another node. The answer names the ticket; it may take as long as the kernel tries.
-    pub fn connect(&mut self, ticket: u32, address: SocketAddr) {
-        self.actions.push(Action::Connect(ticket, address));
-    }
-
-    /// Like [`Outbox::connect`]. A host name is resolved anew.
-    pub fn connect_to(&mut self, ticket: u32, endpoint: Endpoint) {
+    /// Connects to another node. A host name is resolved anew. The answer names the ticket, and may take as long as
+    /// the kernel tries.
+    pub fn connect(&mut self, ticket: u32, endpoint: Endpoint) {
         match endpoint {
-            Endpoint::Ip(address) => self.connect(ticket, address),
+            Endpoint::Ip(address) => self.actions.push(Action::Connect(ticket, address)),
             Endpoint::Name(name, port) => self.actions.push(Action::ConnectByName(ticket, name, port)),
         }
     }

@@ -115,21 +115,8 @@ pub fn current(tree: TreeId, bytes: &[u8]) -> Result<String, OpenError> {
 /// What a manifest says, from its name and the bytes of the whole file.
 ///
 /// # Errors
-/// When they are damaged, or of a newer version.
-pub fn describe(tree: TreeId, name: &str, bytes: &[u8]) -> Result<Described, OpenError> {
-    describe_with_keys(&Keys::default(), tree, name, bytes)
-}
-
-/// Like [`describe`], for a tree that may be encrypted.
-///
-/// # Errors
-/// Also when a key is missing.
-pub fn describe_with_keys(
-    keys: &Keys,
-    tree: TreeId,
-    name: &str,
-    bytes: &[u8],
-) -> Result<Described, OpenError> {
+/// When they are damaged or of a newer version, or when a key is missing.
+pub fn describe(keys: &Keys, tree: TreeId, name: &str, bytes: &[u8]) -> Result<Described, OpenError> {
     let missing = || corruption(&format!("{}/{name}", tree_dir(tree)), 0, Flaw::Missing, 1u64, 0u64);
     let number = number_of_name(name).ok_or_else(missing)?;
     let (state, edits, torn) = manifest::add_up(tree, number, bytes, keys)?;

@@ -2,31 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pinion_state::catalog::settings::{self, KINDS, Setting};
-
-/// The number of settings before the limits of the kinds, in release 0.2.
-const GENERAL_SETTINGS: usize = 10;
-
-/// The cluster-wide settings of release 0.2. Its length is part of its type, so only [`all_settings`] has later ones.
-pub static SETTINGS: [Setting; GENERAL_SETTINGS + KINDS] = {
-    const fn copy(index: usize) -> Setting {
-        let Setting { name, unit, default, min, max, help } = settings::SETTINGS[index];
-        Setting { name, unit, default, min, max, help }
-    }
-    let (mut all, mut index) = ([const { copy(0) }; GENERAL_SETTINGS + KINDS], 0);
-    let later = settings::SETTINGS.len() - all.len();
-    while index < all.len() {
-        all[index] = copy(if index < GENERAL_SETTINGS { index } else { index + later });
-        index += 1;
-    }
-    all
-};
-
-/// All cluster-wide settings.
-#[must_use]
-pub fn all_settings() -> &'static [Setting] {
-    &settings::SETTINGS
-}
+use pinion_state::catalog::settings::{KINDS, SETTINGS, Setting};
 
 /// The values in force. [`SETTINGS`] describes them.
 #[derive(Clone, Debug)]

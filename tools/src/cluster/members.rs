@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Id};
-use pinion_node::{members_at, remove_member_at};
+
 use pinion_protocol::endpoint::Endpoint;
 use pinion_protocol::handshake::member_id;
 use pinion_protocol::tls::{NodeFiles, NodeIdentity};
@@ -107,8 +107,8 @@ impl Options {
 pub fn show(options: &Options) -> Result<String, String> {
     let mut text =
         format!("{:<12}  {:<21}  {:<21}  {:>5}  {}", "member", "address", "clients", "cores", "version");
-    for (id, handshake) in
-        members_at(&options.peers(), options.identity()?.as_ref()).map_err(|error| error.to_string())?
+    for (id, handshake) in pinion_node::members(&options.peers(), options.identity()?.as_ref())
+        .map_err(|error| error.to_string())?
     {
         let _ = match handshake {
             Some(handshake) => {
@@ -132,8 +132,8 @@ pub fn show(options: &Options) -> Result<String, String> {
 /// Warns if a removal leaves fewer nodes than the replication factor. On a terminal, it then asks.
 pub(super) fn confirm_removal(options: &Options, member: &str) -> Result<(), String> {
     let Some(id) = member_id(member) else { return Ok(()) };
-    let members =
-        members_at(&options.peers(), options.identity()?.as_ref()).map_err(|error| error.to_string())?;
+    let members = pinion_node::members(&options.peers(), options.identity()?.as_ref())
+        .map_err(|error| error.to_string())?;
     let handshakes = members.into_iter().filter_map(|(_, handshake)| handshake);
     let Some(handshake) = handshakes.max_by_key(|handshake| handshake.members_version) else { return Ok(()) };
     let voters = Vec::from_iter(handshake.members.iter().filter(|node| !handshake.readers.contains(node)));
@@ -163,7 +163,7 @@ pub fn remove(options: &Options, member: &str, may_lose_objects: bool) -> Result
     let id = member_id(member).ok_or_else(|| {
         format!("{member} is not a valid member id: `pinionctl cluster members` lists them")
     })?;
-    remove_member_at(&options.peers(), options.identity()?.as_ref(), id, may_lose_objects)
+    pinion_node::remove_member(&options.peers(), options.identity()?.as_ref(), id, may_lose_objects)
         .map_err(|error| error.to_string())?;
     Ok(format!("{member} was removed from the cluster; stop it when `pinionctl cluster status` succeeds"))
 }

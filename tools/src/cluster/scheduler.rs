@@ -6,8 +6,9 @@ use clap::Args;
 use pinion_bench::text::say;
 use pinion_config::parse_size;
 use pinion_server::admin::info::human;
-use pinion_shard::scheduler::{Health, Intent, NodeOutlook, Outlook, all_settings};
+use pinion_shard::scheduler::{Health, Intent, NodeOutlook, Outlook};
 use pinion_state::CATALOG_GROUP;
+use pinion_state::catalog::settings::SETTINGS;
 use pinion_state::catalog::settings::{Setting, Unit};
 use pinion_state::catalog::{Catalog, Request};
 
@@ -182,7 +183,7 @@ pub fn settings(SettingsOptions { name, value, options }: &SettingsOptions) -> R
         let origin = if catalog.settings.contains_key(setting.name) { "set" } else { "default" };
         format!("{:<18}  {value:>7}  {origin:<7}  {}\n", setting.name, setting.help)
     };
-    Ok(chosen.map_or_else(|| all_settings().iter().map(line).collect(), line))
+    Ok(chosen.map_or_else(|| SETTINGS.iter().map(line).collect(), line))
 }
 
 /// Marks a node as leaving, and waits until it has no replica of a data group.
@@ -246,7 +247,7 @@ mod tests {
 
     #[test]
     fn shown_values_parse_back_and_bad_ones_name_the_range() {
-        for setting in all_settings() {
+        for setting in &SETTINGS {
             for value in [setting.min, setting.max].into_iter().chain(setting.default) {
                 assert_eq!(parse(setting, &show(setting.unit, value)), Ok(Some(value)), "{setting:?}");
             }

@@ -155,7 +155,7 @@ impl Bytes {
     fn verdict(&self) -> Verdict {
         let segments: Vec<(u32, &[u8])> = self.segments.iter().map(|(n, bytes)| (*n, &bytes[..])).collect();
         let mut verdict = Verdict::default();
-        match Survey::of(LogId(0), Some(&self.head), &segments) {
+        match Survey::of(&Default::default(), LogId(0), Some(&self.head), &segments) {
             Ok(survey) => verdict.judge(&survey),
             Err(error) => verdict.refused.push(error.to_string()),
         }
@@ -169,7 +169,7 @@ fn every_flipped_byte_is_told() {
     let path = make("flips");
     let mut log = Bytes::read(&path);
     let whole = log.verdict();
-    assert!(whole.is_spotless(), "{}", whole.text());
+    assert!(whole.is_good() && whole.dead.is_empty(), "{}", whole.text());
     assert_eq!((whole.entries, whole.groups), (48, 2));
     let seed = 0x10_6d;
     let mut random = fastrand::Rng::with_seed(seed);
@@ -183,7 +183,7 @@ fn every_flipped_byte_is_told() {
         bytes[at] ^= bit;
         let verdict = log.verdict();
         assert!(
-            !verdict.is_spotless(),
+            !verdict.is_good() || !verdict.dead.is_empty(),
             "seed {seed}, round {round}: byte {at} of {which} was flipped unseen"
         );
         if verdict.is_good() {

@@ -120,16 +120,8 @@ impl Survey {
     /// Judges the bytes of the files of a log: `HEAD`, if there is one, and each segment by its number.
     ///
     /// # Errors
-    /// As an open of the log: the head is damaged or missing, or a newer version wrote something.
-    pub fn of(log: LogId, head: Option<&[u8]>, segments: &[(u32, &[u8])]) -> Result<Self, OpenError> {
-        Self::with_keys(&Keys::default(), log, head, segments)
-    }
-
-    /// Like [`Survey::of`], for a log that may be encrypted.
-    ///
-    /// # Errors
-    /// Also when a key is missing.
-    pub fn with_keys(
+    /// If the head is damaged or missing, a newer version wrote something, or a key is missing.
+    pub fn of(
         keys: &Keys,
         log: LogId,
         head: Option<&[u8]>,

@@ -227,14 +227,9 @@ impl<C: Collector> Context<'_, C> {
                 News::Left(remote_requester) => self.forget_remote_requester(remote_requester, outbox),
                 News::Up => self.forget_leaders(),
                 News::Level(level) => self.owner.cluster_view().note_level(level),
-                News::Met(addresses) => {
+                News::Met(endpoints) => {
                     if let Some(peering) = &self.cluster.peering {
-                        peering.leaders.meet(&addresses);
-                    }
-                }
-                News::MetNames(endpoints) => {
-                    if let Some(peering) = &self.cluster.peering {
-                        peering.leaders.meet_endpoints(&endpoints);
+                        peering.leaders.meet(&endpoints);
                     }
                 }
                 News::Change(remote_requester, node, level, change) => {

@@ -408,14 +408,9 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Appends a read.
-pub fn put_read(out: &mut Vec<u8>, group: GroupId, flight: u32, index: u32, after: After, read: &Read<'_>) {
-    put_read_in_epoch(out, (group, FIRST_EPOCH), (flight, index), after, read);
-}
-
 /// Appends a read that its group answers only in this epoch.
 #[inline]
-pub(crate) fn put_read_in_epoch(
+pub(crate) fn put_read(
     out: &mut Vec<u8>,
     (group, epoch): (GroupId, u64),
     (flight, index): (u32, u32),
@@ -594,7 +589,7 @@ mod tests {
         begin_requests(&mut bytes);
         let read = Read::Get { key: Key::new(b"key") };
         for after in [After::Nothing, After::Proposed, After::Batch { position: 7 }] {
-            put_read(&mut bytes, GroupId(16), 3, 4, after, &read);
+            put_read(&mut bytes, (GroupId(16), FIRST_EPOCH), (3, 4), after, &read);
         }
         put_batch(&mut bytes, GroupId(17), b"a batch");
         let Message::Requests(mut items) = Message::open(&bytes) else { panic!("not requests") };
@@ -645,9 +640,8 @@ mod tests {
         let (mut sound, mut rng) = (Vec::new(), fastrand::Rng::with_seed(1));
         put_read(
             &mut sound,
-            GroupId(16),
-            3,
-            4,
+            (GroupId(16), FIRST_EPOCH),
+            (3, 4),
             After::Batch { position: 7 },
             &Read::Get { key: Key::new(b"key") },
         );

@@ -265,7 +265,7 @@ impl OutboundBuffer {
                 (&mut batch.after, pinion_shard::After::Batch { position })
             }
         };
-        message::put_read_in_epoch(items, target, (flight, index), after, read);
+        message::put_read(items, target, (flight, index), after, read);
         (flight, index)
     }
 

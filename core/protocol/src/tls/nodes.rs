@@ -5,7 +5,6 @@
 //! side may connect from any address, as tools do. Sessions are never resumed, so each connection
 //! is verified against the current roots and date.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -87,23 +86,12 @@ impl std::fmt::Debug for NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Reads the identity of the node at `address`, or of a tool, which has none.
+    /// Reads the identity of `node`, or of a tool, which has no endpoint.
     ///
     /// # Errors
-    /// When a file is missing or is not what its setting says, or when a node with the same roots would refuse the certificate.
-    pub fn load(files: &NodeFiles, address: Option<IpAddr>, read: Read<'_>) -> Result<Self, IdentityError> {
-        Self::load_for(files, address.map(|ip| Endpoint::of(None, ip, 0)).as_ref(), read)
-    }
-
-    /// Like [`NodeIdentity::load`], for a node that may have a host name.
-    ///
-    /// # Errors
-    /// Those of [`NodeIdentity::load`].
-    pub fn load_for(
-        files: &NodeFiles,
-        node: Option<&Endpoint>,
-        read: Read<'_>,
-    ) -> Result<Self, IdentityError> {
+    /// When a file is missing or is not what its setting says, or when a node with the same roots would refuse the
+    /// certificate.
+    pub fn load(files: &NodeFiles, node: Option<&Endpoint>, read: Read<'_>) -> Result<Self, IdentityError> {
         let own = certified((CERT, files.cert.as_ref()), (KEY, files.key.as_ref()), read)?;
         let roots = Arc::new(roots(CA, files.ca.as_ref(), read)?.1);
         let of_remote_requesters = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());

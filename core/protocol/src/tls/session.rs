@@ -1,7 +1,5 @@
 //! The TLS session of one connection. It decrypts records and encrypts plaintext.
 
-use std::net::IpAddr;
-
 use rustls::CommonState;
 use rustls::client::UnbufferedClientConnection;
 use rustls::server::UnbufferedServerConnection;
@@ -92,19 +90,12 @@ impl Session {
         Ok(Self::of(End::Accepted(Box::new(UnbufferedServerConnection::new(identity.config())?))))
     }
 
-    /// The side of who has just connected to the node at `address`. It speaks first: see [`Session::take_outgoing`].
-    ///
-    /// # Errors
-    /// None that the identity's loading has not found before.
-    pub fn dial(identity: &NodeIdentity, address: IpAddr) -> Result<Self, rustls::Error> {
-        Self::dial_endpoint(identity, &Endpoint::of(None, address, 0))
-    }
-
-    /// Like [`Session::dial`]. If `endpoint` has a host name, the peer's certificate must have that name.
+    /// The client side of a connection to `endpoint`. It speaks first: see [`Session::take_outgoing`]. If `endpoint` has
+    /// a host name, the certificate of the peer must have that name.
     ///
     /// # Errors
     /// When no certificate can have that name.
-    pub fn dial_endpoint(identity: &NodeIdentity, endpoint: &Endpoint) -> Result<Self, rustls::Error> {
+    pub fn dial(identity: &NodeIdentity, endpoint: &Endpoint) -> Result<Self, rustls::Error> {
         let tls = UnbufferedClientConnection::new(identity.dialing.clone(), server_name(endpoint)?)?;
         let mut session = Self::of(End::Dialed(Box::new(tls)));
         session.open(&mut Vec::new(), &mut |_| ())?;

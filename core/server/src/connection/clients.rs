@@ -10,6 +10,5 @@ mod traffic;
 
 pub use filter::Filter;
 pub use line::write_line;
-pub use monitor::write_command;
-pub(crate) use monitor::write_command_in;
+pub(crate) use monitor::write_command;
 pub use traffic::{Pause, Traffic};

@@ -17,7 +17,7 @@ use pinion_protocol::resp::Request;
 use pinion_runtime::{ConnId, Outbox};
 
 use super::Connections;
-use super::clients::{Traffic, write_command_in};
+use super::clients::{Traffic, write_command};
 use super::conn::Monitoring;
 
 /// Bytes of lines that a monitor may leave untaken.
@@ -99,7 +99,7 @@ impl Connections {
             return;
         }
         if let Some(connection) = self.router.conns.get(conn) {
-            write_command_in(
+            write_command(
                 connection.session.client.database,
                 command,
                 request,

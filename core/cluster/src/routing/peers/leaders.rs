@@ -5,7 +5,6 @@
 //! routes by that view until its next turn.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -143,13 +142,8 @@ impl Leaders {
         routes.all().iter().map(|route| led.get(&route.group).cloned().unwrap_or_default()).collect()
     }
 
-    /// Notes where members are. Of very many the first are forgotten: they are known, or gone.
-    pub fn meet(&self, addresses: &[SocketAddr]) {
-        self.meet_endpoints(&Endpoint::join(addresses, &[]));
-    }
-
-    /// Like [`Leaders::meet`], for members that may have host names.
-    pub fn meet_endpoints(&self, endpoints: &[Endpoint]) {
+    /// Notes where members are. Beyond a limit, the oldest endpoints are forgotten.
+    pub fn meet(&self, endpoints: &[Endpoint]) {
         if endpoints.is_empty() {
             return;
         }
@@ -167,7 +161,7 @@ impl Leaders {
     /// Notes where the members were before this node started, and makes the cores dial them. Call it once.
     pub fn remember(&self, members: &BTreeMap<u64, Endpoint>) {
         self.remembered.get_or_init(|| members.iter().map(|(node, at)| (at.clone(), *node)).collect_tree());
-        self.meet_endpoints(&Vec::from_iter(members.values().cloned()));
+        self.meet(&Vec::from_iter(members.values().cloned()));
     }
 
     pub(crate) fn remembered(&self) -> Option<&BTreeMap<Endpoint, u64>> {
@@ -192,13 +186,7 @@ impl Leaders {
 
     /// Where members are, as far as they were noted.
     #[must_use]
-    pub fn met(&self) -> Vec<SocketAddr> {
-        Endpoint::split(&self.met_endpoints()).0
-    }
-
-    /// Like [`Leaders::met`], including the members that have host names.
-    #[must_use]
-    pub fn met_endpoints(&self) -> Vec<Endpoint> {
+    pub fn met(&self) -> Vec<Endpoint> {
         self.met.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

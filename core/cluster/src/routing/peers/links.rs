@@ -80,10 +80,8 @@ pub enum News {
     Lost(usize),
     /// A remote requester that could send requests has disconnected.
     Left(CoreId),
-    /// Members are at these addresses.
-    Met(Vec<SocketAddr>),
-    /// Members have these host names and ports.
-    MetNames(Vec<Endpoint>),
+    /// Members are at these endpoints.
+    Met(Vec<Endpoint>),
     /// A node that is no member wants them changed: [`Links::answer_change`] tells how that stands.
     Change(CoreId, u64, Level, Change),
     /// Another node knows that this level is in force.
@@ -321,13 +319,8 @@ impl Links {
             .is_some_and(|handshake| self.own.members.binary_search(&handshake.node).is_ok())
     }
 
-    /// Takes note of where members are, so that this core connects to them as well.
-    pub fn meet(&mut self, addresses: &[SocketAddr], now: Mono) {
-        self.meet_endpoints(&Endpoint::join(addresses, &[]), now);
-    }
-
-    /// Like [`Links::meet`], for members that may have host names.
-    pub fn meet_endpoints(&mut self, endpoints: &[Endpoint], now: Mono) {
+    /// Notes where members are, so that this core connects to them as well.
+    pub fn meet(&mut self, endpoints: &[Endpoint], now: Mono) {
         let others =
             self.peers.iter().filter(|peer| peer.known != Known::Gone).map(|peer| peer.address.clone());
         let mut known: BTreeSet<_> =
@@ -411,7 +404,7 @@ impl Links {
                 State::Down(due) if now >= *due && peer.known != Known::Gone && self.starts.may_connect() => {
                     peer.state = State::Dialing(now);
                     let ticket = u32::try_from(place).expect("a cluster has few nodes");
-                    outbox.connect_to(ticket, peer.address_for(CoreId(self.own.core)));
+                    outbox.connect(ticket, peer.address_for(CoreId(self.own.core)));
                     false
                 }
                 State::Down(_) => false,
@@ -678,7 +671,7 @@ impl Links {
                 peer.state = State::Up(stream, now.plus_millis(PING_MS));
                 (peer.missed, peer.reported_blocks) = (false, 0);
                 self.lookup.note(&handshake);
-                met(&handshake.known_endpoints(), news);
+                news.push(News::Met(handshake.known_endpoints()));
                 // A node that has changed its endpoint is no longer at the former one.
                 for former in self.peers.iter_mut().filter(|peer| !matches!(peer.state, State::Up(..))) {
                     former.handshake.take_if(|former| former.node == handshake.node);
@@ -693,7 +686,7 @@ impl Links {
             (Kind::Replies, State::Up(..)) => news.push(News::Replies(place, body)),
             (Kind::Bus, State::Up(..)) => news.push(News::Bus(BusPeer::Link(place), body)),
             (Kind::Pong, State::Up(..)) => news.extend(levels::announced(&body).map(News::Level)),
-            (Kind::Endpoints, State::Up(..)) => met(&discovery::read_answer(&body)?, news),
+            (Kind::Endpoints, State::Up(..)) => news.push(News::Met(discovery::read_answer(&body)?)),
             _ => return Err(Broken::Kind(kind as u8).to_string()),
         }
         Ok(())
@@ -771,15 +764,6 @@ impl Links {
                 why => format!("no connection to node {address}: {why}; retrying"),
             });
         }
-    }
-}
-
-/// Reports where members are.
-fn met(endpoints: &[Endpoint], news: &mut Vec<News>) {
-    let (addresses, named) = Endpoint::split(endpoints);
-    news.push(News::Met(addresses));
-    if !named.is_empty() {
-        news.push(News::MetNames(named));
     }
 }
 

@@ -162,7 +162,7 @@ impl Secure {
         let (circle, session) = match way {
             Way::Dialed(_) => {
                 let endpoint = Endpoint::of(name, peer.ip()?, peer.port()?);
-                (Circle::Nodes, Session::dial_endpoint(rules.node_identity.as_ref()?, &endpoint))
+                (Circle::Nodes, Session::dial(rules.node_identity.as_ref()?, &endpoint))
             }
             Way::RemoteRequester if !self.has_room_for(Circle::Strangers, SESSION_BYTES) => {
                 tracing::warn!(

@@ -15,19 +15,8 @@ const ARGUMENT_BYTES_MAX: usize = 4 << 10;
 /// No argument is begun in a line that has so many bytes.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Appends the line of a command that `peer` has sent in database 0.
-pub fn write_command(
-    command: CommandId,
-    request: &Request<'_>,
-    peer: &dyn Display,
-    wall_ms: u64,
-    out: &mut Vec<u8>,
-) {
-    write_command_in(0, command, request, peer, wall_ms, out);
-}
-
-/// The same for any database.
-pub(crate) fn write_command_in(
+/// Appends the line of a command that `peer` has sent in `database`.
+pub(crate) fn write_command(
     database: u8,
     command: CommandId,
     request: &Request<'_>,
@@ -89,7 +78,7 @@ mod tests {
             panic!("it is a request")
         };
         let (command, mut out) = (lookup(request.name()).expect("it is in the table"), Vec::new());
-        write_command(command, &request, &"127.0.0.1:7", 1_797_487_928_034, &mut out);
+        write_command(0, command, &request, &"127.0.0.1:7", 1_797_487_928_034, &mut out);
         String::from_utf8(out).expect("everything else is escaped")
     }
 

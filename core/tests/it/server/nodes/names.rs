@@ -1,6 +1,6 @@
 //! Real processes that use a host name. `localhost` needs no name server.
 
-use pinion_node::members_at;
+use pinion_node::members;
 use pinion_protocol::endpoint::Endpoint;
 use pinion_protocol::tls::{NodeFiles, NodeIdentity};
 
@@ -68,7 +68,7 @@ fn named_nodes_bootstrap_join_and_redirect_with_certificates_for_their_name() {
     let tool = NodeIdentity::load(&NodeFiles { cert, key, ca }, None, &|path| std::fs::read_to_string(path));
     let (tool, first): (_, Endpoint) = (tool.expect("they fit"), peers[0].parse().expect("an endpoint"));
     eventually(|| {
-        let members = members_at(std::slice::from_ref(&first), Some(&tool)).unwrap_or_default();
+        let members = members(std::slice::from_ref(&first), Some(&tool)).unwrap_or_default();
         let found: Vec<String> =
             members.into_iter().filter_map(|it| Some(it.1?.endpoint().to_string())).collect();
         peers.iter().all(|peer| found.contains(peer))

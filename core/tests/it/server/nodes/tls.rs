@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
 use pinion_node::{members, remove_member};
+use pinion_protocol::endpoint::Endpoint;
 use pinion_protocol::handshake::Handshake;
 use pinion_protocol::packet::{Kind, put};
 use pinion_protocol::tls::{NodeFiles, NodeIdentity};
@@ -67,7 +68,7 @@ fn answers(node: SocketAddr, authority: &Authority, own: Option<&Issued>) -> boo
 /// Asserts that a tool is refused the member list for the reason `why`. The tool's timeout is
 /// short, so a busy machine may need several tries.
 fn is_refused(node: SocketAddr, tls: Option<&NodeIdentity>, why: &str) {
-    let refusal = || members(&[node], tls).expect_err("it does not belong").to_string();
+    let refusal = || members(&[node.into()], tls).expect_err("it does not belong").to_string();
     assert!((0..100).any(|_| refusal().contains(why)), "{}", refusal());
 }
 
@@ -131,9 +132,10 @@ fn only_who_has_a_certificate_of_nodes_is_heard_at_their_ports() {
     assert!(settled(&mut third.connect(), &["GET", "key"]) == long);
     let all = [0, 1, 2].map(|node| nodes.address(node));
     let id = u64::from_str_radix(&info(&mut second.connect(), "node"), 16).expect("an id");
-    let mistyped = remove_member(&all, Some(&tool), id ^ 1).expect_err("there is no such member");
+    let all = Endpoint::join(&all, &[]);
+    let mistyped = remove_member(&all, Some(&tool), id ^ 1, false).expect_err("there is no such member");
     assert!(mistyped.to_string().contains("nothing was changed"), "{mistyped}");
-    remove_member(&all, Some(&tool), id).expect("the tool is heard");
+    remove_member(&all, Some(&tool), id, false).expect("the tool is heard");
     assert!((0..100).any(|_| members(&all, Some(&tool)).is_ok_and(|members| members.len() == 2)));
     first.stop_having_said(&["does not use TLS", "sent no certificate", "not signed by a CA", "expired"]);
 }

@@ -39,7 +39,7 @@ impl Links {
     /// Dials the nodes that any core has been told of, and reports the members that this one has reached.
     pub(crate) fn share_endpoints(&mut self, leaders: &Leaders, now: Mono) {
         leaders.note_size(self.own.members.len().max(self.lookup.members_told));
-        self.meet_endpoints(&leaders.met_endpoints(), now);
+        self.meet(&leaders.met(), now);
         leaders.remembered().into_iter().for_each(|members| self.remember_members(members));
         if self.own.core == 0 {
             leaders.note_reached(self.handshakes().flatten());

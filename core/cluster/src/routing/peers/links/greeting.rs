@@ -6,7 +6,7 @@ use pinion_state::members::Level;
 use serde_json::{Value, json};
 
 use super::starts::Start;
-use super::{Kind, Links, News, answers_there, met, packet};
+use super::{Kind, Links, News, answers_there, packet};
 
 /// The JSON fields of a hello or a welcome beside those of the handshake. Older releases ignore the
 /// ones they lack.
@@ -84,7 +84,7 @@ impl Links {
             refusal = Some("that address leads to this node itself".to_owned());
         } else if refusal.is_none() && handshake.cluster.is_some() {
             // Also if it is refused below: this node then dials it, and so tells it the right endpoint.
-            met(&[vec![handshake.endpoint()], handshake.known_endpoints()].concat(), news);
+            news.push(News::Met([vec![handshake.endpoint()], handshake.known_endpoints()].concat()));
             refusal =
                 handshake.dialed.as_ref().filter(|it| **it != own.endpoint()).map(|_| answers_there(own));
         }

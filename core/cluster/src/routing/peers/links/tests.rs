@@ -236,7 +236,7 @@ fn a_member_that_was_never_reached_is_looked_up() {
     asked.flush(&mut outbox);
     let answer = bodies(&mut outbox).remove(0);
     asking.peer_says(0, Kind::Endpoints, answer, Mono(0), &mut news).expect("it is sound");
-    assert_eq!(news, [News::Met(vec![handshake(3).address])]);
+    assert_eq!(news, [News::Met(vec![handshake(3).endpoint()])]);
     asked.look_up_members(Mono(0));
     assert_eq!(sent(&mut asked), [], "it has reached all members");
 }
