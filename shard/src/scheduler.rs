@@ -38,5 +38,4 @@ mod view;
 pub(crate) use leader::{Context, Scheduler};
 pub use leader::{Intent, NodeOutlook, Outlook};
 pub(crate) use settings::Settings;
-
 pub use view::Health;

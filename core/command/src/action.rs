@@ -210,7 +210,7 @@ impl KeyedKind {
     }
 
     /// Whether each of its keys is handled independently of the others.
-    pub fn splits(self) -> bool {
+    pub fn has_independent_keys(self) -> bool {
         matches!(self, KeyedKind::Del | KeyedKind::Exists | KeyedKind::MGet)
     }
 

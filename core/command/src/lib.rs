@@ -22,7 +22,6 @@ pub mod acl;
 mod action;
 mod blocking;
 mod client_condition;
-
 pub mod encode;
 mod error;
 mod family;
@@ -47,7 +46,6 @@ pub use action::{
 };
 pub use blocking::{Awaited, Blocking};
 pub use client_condition::ClientCondition;
-
 pub use encode::encode;
 pub use error::{CommandError, text};
 pub use family::{

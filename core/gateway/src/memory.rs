@@ -22,7 +22,6 @@ pub struct Memory {
     pool: Pool,
     started: Instant,
     timestamp: Cell<u64>,
-
     /// How far its wall clock is behind the cluster's time.
     pub(crate) behind_ms: Cell<u64>,
     /// Whether the disk is down to its reserve.
@@ -50,7 +49,6 @@ impl Memory {
             pool: Pool::new(BODIES_BYTES_MAX),
             started: Instant::now(),
             timestamp: Cell::new(0),
-
             behind_ms: Cell::new(0),
             is_full: Cell::new(false),
             start_ms: Cell::new(1_900_000_000_000),

@@ -34,9 +34,11 @@ fn read(path: &Path) -> Option<Contents> {
     serde_json::from_str(&text_file::read_settings(path).ok()?).ok()
 }
 
-/// The feature level that was in force when the node last ran, or 0 if that is not known.
-pub(super) fn last_level(directory: &Path) -> Level {
-    Level(read(&directory.join(FILE)).map_or(0, |contents| contents.level))
+/// The feature level and the endpoints of the other members when the node last ran. Without the file, these are
+/// level 0 and none.
+pub(super) fn last_known(directory: &Path) -> (Level, Vec<Endpoint>) {
+    let known = |contents: Contents| (Level(contents.level), contents.members.into_values().collect());
+    read(&directory.join(FILE)).map(known).unwrap_or_default()
 }
 
 /// Keeps the file up to date. It runs on the thread that started the cores.

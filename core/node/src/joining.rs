@@ -4,6 +4,7 @@
 //! tell who is a member by now.
 
 use std::cmp::Reverse;
+use std::path::Path;
 
 use pinion_config::Nodes;
 use pinion_protocol::endpoint::Endpoint;
@@ -13,6 +14,7 @@ use pinion_state::layout::Bootstrap;
 use pinion_state::members::Level;
 use pinion_state::{ClusterId, NodeId};
 
+use super::address_book;
 use super::bootstrap::{BootstrapError, ROUNDS_TOLD, wait};
 use super::calls::Caller;
 
@@ -53,13 +55,23 @@ pub fn join(
 ///
 /// # Errors
 /// That node, with the remedy.
-pub(super) fn refuse_older_peers(nodes: &Nodes, tls: Option<&NodeIdentity>) -> Result<(), BootstrapError> {
+pub(super) fn refuse_older_peers(
+    nodes: &Nodes,
+    directory: &Path,
+    tls: Option<&NodeIdentity>,
+) -> Result<(), BootstrapError> {
+    let (level, mut endpoints) = address_book::last_known(directory);
+    // An old node that returns to an upgraded cluster must not keep its members from restarting.
+    if level >= Level::MIN {
+        return Ok(());
+    }
+    learn(&mut endpoints, &nodes.endpoints());
     let own = Handshake {
         // Release 0.1 describes itself only to a caller that claims its protocol.
         protocol_min: 0,
         address: nodes.own,
         host_name: nodes.own_name.clone(),
-        ..handshake_of_tool(&nodes.endpoints(), None)
+        ..handshake_of_tool(&endpoints, None)
     };
     let is_raised = |handshake: &Handshake| (handshake.level_in_force >= Level::MIN.0).then_some(());
     match ask_all(&Caller::new(own, tls), is_raised) {

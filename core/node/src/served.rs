@@ -108,8 +108,8 @@ impl Served {
             ),
             None => warn!(
                 target: NODE,
-                "the store is still below feature level {}. It is raised once a majority of the nodes runs this \
-                 release and can write to its log",
+                "the store is still below feature level {}. It is raised once a majority of the nodes and the leader of \
+                 group 0 run this release, and can write to their logs",
                 Level::MIN.0
             ),
         }

@@ -41,7 +41,7 @@ use pinion_wal::GroupId;
 use rustix::rand::{GetRandomFlags, getrandom};
 use tracing::{debug, error, info, warn};
 
-use super::address_book::{self, AddressBook};
+use super::address_book::AddressBook;
 use super::calls::Caller;
 use super::disk_reserve::DiskReserve;
 use super::limits::{fit_clients, fit_gateways};
@@ -155,10 +155,8 @@ fn serve(
     }
     let stored = stored_layout(&directory)?;
     // The bootstrap of a new cluster checks the other nodes itself.
-    if let Some(nodes) = config.nodes.as_ref().filter(|nodes| stored.is_some() || nodes.join.is_some())
-        && address_book::last_level(directory.path()) < Level::MIN
-    {
-        joining::refuse_older_peers(nodes, tls.node_identity.as_ref())?;
+    if let Some(nodes) = config.nodes.as_ref().filter(|nodes| stored.is_some() || nodes.join.is_some()) {
+        joining::refuse_older_peers(nodes, directory.path(), tls.node_identity.as_ref())?;
     }
     let mut opened = open_volumes(config, &directory, say)?;
     let joins = stored.is_none() && config.nodes.as_ref().is_some_and(|nodes| nodes.join.is_some());

@@ -268,9 +268,9 @@ impl Handshake {
         let name = format!("node {:012x} at {}", other.node, other.endpoint());
         if other.level < Level::MIN.0 {
             return Some(format!(
-                "{name} runs Pinion {}, which cannot share a cluster with Pinion {}. Stop all nodes before you \
-                 start the new version on any, or first upgrade them one at a time to 0.3",
-                other.version, self.version
+                "{name} runs a release before 0.3, which cannot share a cluster with Pinion {}. Stop all nodes \
+                 before you start the new version on any, or first upgrade them one at a time to 0.3",
+                self.version
             ));
         }
         if self.protocol_with(other).is_none() {
@@ -538,7 +538,6 @@ mod tests {
         assert!(
             placed.objection(&handshake(2)).is_some_and(|why| why.contains("was created with different"))
         );
-
         assert!(Handshake::read(&handshake(1).placing(&[VoterSet(0b1011)]).to_bytes()).is_err());
     }
 }

@@ -220,7 +220,6 @@ impl<'a> Commands<'a> {
                     {
                         return Err(Stop::at_limit(error));
                     }
-
                     let parts = session.run(keyspace, operation.as_operation()).await?;
                     source.encode(|| reply_of(&parts), encoder);
                     if self.caller.tracks_reads {

@@ -85,7 +85,6 @@ use pinion_shard::cluster_view::accounts::SharedAccounts;
 use pinion_state::members::Level;
 use pinion_state::transaction::Link;
 use pinion_state::{CoreId, Now};
-
 use shutdown::Shutdown;
 use user_lease::UserLease;
 
@@ -141,7 +140,6 @@ pub struct Core {
     account: Account,
     observer: Observer,
     shutdown: Shutdown,
-
     user_lease: UserLease,
     /// The tasks that the groups spawn.
     tasks: Tasks,
@@ -215,7 +213,6 @@ impl Core {
                 Spikes::new(live.latency_monitor_millis),
             ),
             shutdown: Shutdown::default(),
-
             user_lease: UserLease::default(),
             tasks,
             turn_micros: 0,

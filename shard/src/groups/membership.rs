@@ -18,6 +18,10 @@ use raft::eraftpb::HardState;
 use super::Groups;
 use crate::group::Group;
 
+/// How long the first rise of the level waits for silent members. The nodes of a new cluster connect within
+/// this time, so that it begins at the highest level.
+const SILENT_WAIT_MS: u64 = 3_000;
+
 /// Why a change of the list of members was not begun.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unchanged {
@@ -86,7 +90,6 @@ impl Groups {
             if members.all().count() >= NODES_MAX {
                 return Err(Unchanged::Full);
             }
-
             members.replicas.push(ReplicaId::new(node, FIRST_INCARNATION));
             members.replicas.sort_unstable();
             Ok(true)
@@ -141,24 +144,25 @@ impl Groups {
     /// catalog (M1). `level_of` returns `None` for a node that is silent. A joining node is a member
     /// before it is a learner of any group, and the list changes once at a time, so none is missed.
     ///
-    /// Below [`Level::MIN`] the cluster serves nothing, so it must not wait for a dead node. Silent
-    /// members are then left out, once a majority runs this release.
+    /// Below [`Level::MIN`] the cluster serves nothing, so it must not wait for a dead node. Once a
+    /// majority of the voters runs this release, that level comes into force without the silent members.
     pub fn raise_level(&mut self, level_of: &dyn Fn(NodeId) -> Option<Level>) {
-        let Some(catalog) = self.member(CATALOG_GROUP).map(|member| &member.group.configuration) else {
-            return;
-        };
-        let is_urgent = catalog.members.level < Level::MIN;
-        if !(is_urgent || catalog.is_settled()) || self.env.wal.writable().is_err() {
+        let Some(catalog) = self.member(CATALOG_GROUP).map(|member| &member.group) else { return };
+        let now = &catalog.configuration;
+        let is_urgent = now.members.level < Level::MIN;
+        if !(is_urgent || now.is_settled()) || self.env.wal.writable().is_err() {
             return;
         }
+        let current = now.voters.iter().filter(|voter| level_of(voter.node()) >= Some(Level::OWN));
+        let skips_silent = is_urgent
+            && 2 * current.count() > now.voters.len()
+            && catalog.ready_before(Mono(self.env.now.mono.0.saturating_sub(SILENT_WAIT_MS * 1_000_000)));
+        let assumed = if skips_silent { Level::MIN } else { Level(0) };
         // The next turn repeats a change that cannot begin now.
         let _ = self.change_members(|members| {
-            let current = members.replicas.iter().filter(|it| level_of(it.node()) >= Some(Level::OWN));
-            let skips_silent = is_urgent && 2 * current.count() > members.replicas.len();
-            let levels = members.all().map(|replica| level_of(replica.node()));
-            let lowest = levels.filter(|level| level.is_some() || !skips_silent).min().flatten();
-            let before = members.level;
-            members.level = before.max(lowest.unwrap_or_default());
+            let levels = members.all().map(|replica| level_of(replica.node()).unwrap_or(assumed));
+            let (before, lowest) = (members.level, levels.min().unwrap_or_default());
+            members.level = before.max(lowest);
             Ok(members.level > before)
         });
     }

@@ -85,12 +85,10 @@ impl Groups {
             return Err(NotReset::ClocksDisagree);
         }
         let shift_ms = shift_to(time_ms, agreed);
-
         self.change_members(|members| {
             if members.time_shift_ms.abs_diff(shift_ms) <= OFFSET_MS_MAX {
                 return Ok(false);
             }
-
             members.time_shift_ms = shift_ms;
             Ok(true)
         })

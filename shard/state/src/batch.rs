@@ -138,7 +138,6 @@ pub struct BatchBuilder {
     bytes: Vec<u8>,
     count: u32,
     holds_operations: bool,
-
     /// `None`: database 0, or the system keyspace for controls.
     keyspace: Option<Keyspace>,
     epoch: u64,
@@ -230,7 +229,6 @@ impl BatchBuilder {
     pub fn push_operation(&mut self, operation: Operation<'_>) -> u32 {
         assert!(self.takes_operations(), "the batch holds commands that are not wrapped as operations");
         self.holds_operations = true;
-
         self.framed(|bytes| bytes.extend_from_slice(operation.bytes()))
     }
 

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Id};
-
 use pinion_protocol::endpoint::Endpoint;
 use pinion_protocol::handshake::member_id;
 use pinion_protocol::tls::{NodeFiles, NodeIdentity};

@@ -96,7 +96,6 @@ impl fmt::Display for Report {
 /// What clients share.
 struct Shared<'a> {
     site: &'a Site,
-
     begun: Instant,
     next_value: AtomicU64,
     over: AtomicBool,
@@ -216,7 +215,6 @@ impl<'a> Shared<'a> {
     fn new(site: &'a Site) -> Self {
         Self {
             site,
-
             begun: Instant::now(),
             next_value: AtomicU64::new(1),
             over: AtomicBool::new(false),

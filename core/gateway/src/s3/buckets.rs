@@ -88,7 +88,6 @@ impl S3 {
         root.only(&["LocationConstraint", "Tags"])?;
         root.children.retain(|child| child.name == "Tags" && !child.children.is_empty());
         let Some(set) = root.children.first_mut() else { return Ok(None) };
-
         "TagSet".clone_into(&mut set.name);
         TAGS.value_of(&root).map(Some)
     }

@@ -139,7 +139,6 @@ pub struct Gathering {
     pub place: SequenceNumber,
     /// Lets a SCAN go on with the next group.
     pub(crate) query: Option<ScanQuery>,
-
     /// The EXEC that receives the reply, if this is an INFO inside MULTI.
     pub(crate) exec: Option<Box<Committed>>,
     /// Set if it is made of pages.
@@ -184,7 +183,6 @@ impl Gathering {
             conn,
             place,
             query: None,
-
             exec: None,
             paging: None,
             command,

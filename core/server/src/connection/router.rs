@@ -206,7 +206,6 @@ impl ReplyRouter {
             probed: Vec::new(),
             coordinated: Vec::new(),
             wanted_recalls: Vec::new(),
-
             displaced: Displacements::default(),
             streamed: streamed::StreamedReplies::default(),
             counters: Counters::default(),

@@ -17,7 +17,6 @@ use pinion_state::{ALL_DATABASES, Command, Keyspace, Read, Reply, ReplyError, Re
 use super::transaction::is_queued;
 use super::{Core, TASK_MICROS};
 use crate::connection::conn::{Connection, Fence};
-
 use crate::connection::{DueAttempt, Flow};
 
 /// The most round trips to the groups of this core that the coordinator makes in one turn.
@@ -265,7 +264,6 @@ impl Core {
         if !attempts.is_empty() {
             self.start_attempts(attempts);
         }
-
         if self.connections.router.has_displaced() {
             self.rerun_displaced();
         }

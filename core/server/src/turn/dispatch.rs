@@ -337,7 +337,6 @@ impl Core {
             Action::Keyed(keyed) if self.read_locally(conn, &keyed).is_some() => {}
             Action::Keyed(keyed) => match self.cluster.routes.owner_of(Span::of_keys(keyed.keys()).slots()) {
                 Some(route) => self.sender().keyed(conn, command, route, &keyed),
-
                 None => return self.coordinate(conn, command, |core| core.job_of_keyed(conn, &keyed)),
             },
             Action::BitField(field) => {

@@ -53,7 +53,6 @@ impl Core {
         }
         self.sender().count_copies();
         self.connections.end_waits();
-
         self.end_user_lease_wait();
         self.sender().follow_parked();
         intake::resume_backlog(self);

@@ -146,7 +146,7 @@ impl Core {
         let is_plain = match action {
             Action::Write(_) | Action::Read(_) | Action::BitField(_) | Action::Restore(_) => true,
             Action::Operation(_) => !is_costly(command),
-            Action::Keyed(keyed) => keyed.kind.splits() || keyed.kind == KeyedKind::MSet,
+            Action::Keyed(keyed) => keyed.kind.has_independent_keys() || keyed.kind == KeyedKind::MSet,
             Action::PubSub(PubSubAsk::Publish(_)) => return Run::Messages,
             Action::Records(_) => return Run::Gateway,
             _ if access_of(action) == Access::Nothing => return Run::Admin,
@@ -316,7 +316,6 @@ impl Core {
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
                 return Some(Flow::Wait);
             }
-
             _ => match operation_of(action) {
                 Some(operation) => self.batch_operation(conn, command, operation),
                 None => return self.connections.is_owed(conn).then_some(Flow::Wait),

@@ -25,7 +25,7 @@ const NO_LEASE: CommandError<'static> = CommandError::Text(
 );
 
 const NO_LEVEL: CommandError<'static> = CommandError::Text(
-    "TRYAGAIN the cluster is starting: it serves once a majority of its nodes runs this release",
+    "TRYAGAIN the cluster is starting, or below feature level 2: start or upgrade its other nodes",
 );
 
 /// The admin commands that need no lease. Most report the node's status, without keys, values or users. The last two

@@ -103,20 +103,39 @@ fn a_node_below_the_minimum_level_is_refused() {
     }
 }
 
-/// M1: the log of a new cluster begins at level 0, like a store of release 0.1. Its first command runs at the current
-/// level, also while a member is dead.
+/// M1: the log of a new cluster begins at level 0, but its first command runs at the highest level, even if one node
+/// connects late.
 #[test]
-fn the_first_level_does_not_wait_for_a_dead_member() {
+fn a_new_cluster_begins_at_the_highest_level() {
+    let mut cluster = Cluster::start(vec![NodeOptions::small(1, 2, seed(103)); 3]);
+    cluster.crash(2, Pattern::Nothing);
+    let client = cluster.connect(0, 0);
+    cluster.send(client, &words("JSON.SET k $ 1"));
+    assert!(!cluster.run_until(2_000, |cluster| groups(cluster, 0).cluster_view().level() > Level(0)));
+    cluster.restart(2);
+    assert!(cluster.run_until(MILLIS, |cluster| groups(cluster, 0).cluster_view().level() > Level(0)));
+    assert_eq!(groups(&cluster, 0).cluster_view().level(), Level::OWN);
+    cluster.run_until(1_000, |_| false);
+    assert_eq!(cluster.take_received(client), Some(b"+OK\r\n".to_vec()));
+}
+
+/// M1: a dead voter and a dead learner keep only the highest level out of force. The voter may run the previous release.
+#[test]
+fn the_first_level_does_not_wait_for_dead_members() {
     let mut cluster = Cluster::start(vec![NodeOptions::small(1, 6, seed(99)); 3]);
     cluster.crash(2, Pattern::Nothing);
+    let learner = cluster.join().expect("there is room");
+    let is_admitted = |cluster: &mut Cluster| groups(cluster, 0).cluster_members().all().count() == 4;
+    assert!(cluster.run_until(MILLIS, is_admitted));
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.node(learner).is_some()));
+    cluster.crash(learner, Pattern::Nothing);
     assert_eq!(groups(&cluster, 0).cluster_view().level(), Level(0));
+    assert!(cluster.run_until(2 * MILLIS, |cluster| groups(cluster, 0).cluster_view().level() > Level(0)));
     let client = cluster.connect(0, 0);
     assert_eq!(settled(&mut cluster, client, "JSON.SET k $ 1"), "+OK\r\n");
-    assert_eq!(groups(&cluster, 0).cluster_view().level(), Level::OWN);
+    cluster.install(2, Level::MIN);
     cluster.restart(2);
-    assert!(
-        cluster.run_until(2 * MILLIS, |cluster| cluster.serves() && in_force(cluster) == [Level::OWN; 3])
-    );
+    assert!(cluster.run_until(2 * MILLIS, |cluster| in_force(cluster) == [Level::MIN; 3]));
 }
 
 /// M1: a node serves no data below the minimum level. Two nodes of the previous release do not leave out the third.
@@ -139,7 +158,7 @@ fn the_first_level_needs_a_majority_of_this_release() {
         assert!(settled(&mut cluster, client, "INFO server").contains("\r\nfeature_level:0\r\n"));
         restart_with(&mut cluster, node, Level::OWN);
     }
-    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    assert!(cluster.run_until(2 * MILLIS, |cluster| cluster.serves()));
     let client = cluster.connect(0, 0);
     assert_eq!(settled(&mut cluster, client, "EXISTS k"), ":0\r\n");
 }

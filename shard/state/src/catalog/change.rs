@@ -213,7 +213,6 @@ impl Catalog {
                 (group, None, to_new_group(slots_of(group)?))
             }
             Request::Abandon { job } => return self.abandon(job, reason, now_ms),
-
             Request::Set { ref name, value } => return self.set(name, value).map(|()| 0),
             Request::Decommission { node, is_leaving } => {
                 member(node)?;
@@ -435,7 +434,6 @@ mod tests {
         ] {
             assert_eq!(catalog.request(&request, "", &members, 0), Err(refusal));
         }
-
         assert_eq!(catalog, before);
     }
 }

@@ -128,23 +128,6 @@ impl From<Operation<'_>> for OperationBuf {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Operation<'a>(&'a [u8]);
 
-/// A decoded operation. `Exec` is not a `Step`, so blocks cannot nest.
-#[derive(Clone, Copy, Debug)]
-enum Decoded<'a> {
-    Exec(#[expect(dead_code, reason = "only `Debug` reads it")] Exec<'a>),
-    Step(Step<'a>),
-}
-
-impl<'a> Decoded<'a> {
-    fn open(mut bytes: &'a [u8]) -> Result<Self, Malformed> {
-        let decoded = match take_array(&mut bytes)? {
-            Exec::OPCODE => Self::Exec(Exec::take(&mut bytes)?),
-            opcode => Self::Step(Step::take(opcode, &mut bytes)?),
-        };
-        if bytes.is_empty() { Ok(decoded) } else { Err(Malformed) }
-    }
-}
-
 impl<'a> Operation<'a> {
     /// Checks that `bytes` are exactly one operation that this version knows.
     pub fn open(bytes: &'a [u8]) -> Result<Self, Malformed> {
@@ -160,10 +143,6 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub const fn bytes(&self) -> &'a [u8] {
         self.0
-    }
-
-    fn decode(&self) -> Decoded<'a> {
-        Decoded::open(self.0).expect(CHECKED)
     }
 
     /// The opcode and the arguments.
@@ -282,7 +261,10 @@ impl<'a> Operation<'a> {
 
 impl std::fmt::Debug for Operation<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.decode().fmt(f)
+        match self.split() {
+            (Exec::OPCODE, mut input) => Exec::take(&mut input).expect(CHECKED).fmt(f),
+            (opcode, mut input) => Step::take(opcode, &mut input).expect(CHECKED).fmt(f),
+        }
     }
 }
 

@@ -170,10 +170,23 @@ fn an_old_cluster_upgrades_without_its_dead_member() {
     let Some(program) = built::program("pinion") else { return };
     let dir = oracle::fresh_dir("store-dead-member");
     let contents = unpack("0f5adf6-cluster", &dir);
-    let site = nodes::site(&program, &dir, 3);
-    let old = answer_as_release_0_1(site.servers[2].0.arguments.last().expect("it ends with --node"));
-    nodes::assert_refuses_older_peer(&site, 0);
-    old.join().expect("the old node was asked");
+    let mut site = nodes::site(&program, &dir, 3);
+    let peer = site.servers[2].0.arguments.last().expect("it ends with --node").clone();
+    let refuses = |site: &Site| {
+        let old = answer_as_release_0_1(&peer);
+        nodes::assert_refuses_older_peer(site, 0);
+        old.join().expect("the old node was asked");
+    };
+    refuses(&site);
+
+    // A node that has grown into a cluster knows the others only from the file PEERS.
+    let (arguments, peers_file) = (site.servers[0].0.arguments.clone(), dir.join("node-1/PEERS"));
+    let list = arguments.iter().position(|it| it == "--nodes").expect("it is a member") + 1;
+    site.servers[0].0.arguments[list].clone_from(arguments.last().expect("it ends with --node"));
+    std::fs::write(&peers_file, format!(r#"{{"cluster":"","members":{{"3":"{peer}"}}}}"#))
+        .expect("it is writable");
+    refuses(&site);
+    site.servers[0].0.arguments = arguments;
 
     let running = nodes::start_some(&site, 2);
     let mut connection = Connection::to(&site, 0);
@@ -182,7 +195,7 @@ fn an_old_cluster_upgrades_without_its_dead_member() {
     }
     connection.call(&["JSON.SET", "document", "$", "1"]);
     let info = connection.call(&["INFO", "server"]).text().unwrap_or_default();
-    assert!(info.contains(&format!("feature_level:{}\r\n", Level::OWN.0)), "{info}");
+    assert!(info.contains(&format!("feature_level:{}\r\n", Level::MIN.0)), "{info}");
     drop(running);
     let _ = std::fs::remove_dir_all(&dir);
 }

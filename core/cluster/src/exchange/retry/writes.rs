@@ -80,7 +80,6 @@ pub(super) struct Stream<W> {
     heard_at: Mono,
     /// How often waiting batches were sent.
     pub passes: u64,
-
     /// The last batch that failed in spite of retries.
     pub failed: u64,
     /// The bytes of the replies since the last acknowledgement.
@@ -103,7 +102,6 @@ impl<W> Default for Stream<W> {
             not_before: Mono(0),
             heard_at: Mono(0),
             passes: 0,
-
             failed: 0,
             reply_bytes: 0,
             is_locked_out: false,
@@ -240,7 +238,6 @@ impl<W: Recipient> Retries<W> {
         let stream = self.streams.get_mut(&group).expect("the batch is kept");
         let at = stream.position(number);
         let batch = &stream.batches[at];
-
         let failure = match reply {
             Reply::Error(ReplyError::Locked) => {
                 stream.is_locked_out = true;
@@ -256,7 +253,6 @@ impl<W: Recipient> Retries<W> {
         if (failure.is_none() || is_busy) && at == 0 && command.1 != W::DISCARDED {
             stream.heard_at = self.terms.now;
         }
-
         let failure = failure.filter(|_| command.1 != W::DISCARDED);
         if failure.is_some() && !stream.must_drain {
             // The wait for the later copies counts separately.

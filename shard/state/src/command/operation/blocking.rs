@@ -42,7 +42,8 @@ impl<'a> Operation<'a> {
     /// may succeed through one of the selected keys. `None` if the attempt waits for none of them.
     #[must_use]
     pub fn probe(&self, is_selected: impl Fn(Key<'_>) -> bool) -> Option<OperationBuf> {
-        let super::Decoded::Step(super::Step::Blocking(attempt)) = self.decode() else { return None };
+        let (opcode, mut input) = self.split();
+        let Ok(super::Step::Blocking(attempt)) = super::Step::take(opcode, &mut input) else { return None };
         let (mut packed, mut source) = (Vec::new(), Vec::new());
         let (keys, is_list) = match attempt {
             Decoded::BLMPop(BLMPop { keys, .. }) => (keys.iter().collect::<Vec<_>>(), true),

@@ -9,7 +9,7 @@ macro_rules! operations {
     (@writes read) => { false };
     (@writes write) => { true };
     (
-        family $family:literal ;
+        family $family:literal;
         $(
             $(#[$doc:meta])*
             $access:ident $number:literal $name:ident { $($field:ident: $type:ty),* $(,)? } => $run:path;
