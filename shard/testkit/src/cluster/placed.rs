@@ -3,7 +3,7 @@
 use pinion_shard::consensus::peer::{Frame, Said};
 use pinion_shard::group::Group;
 use pinion_state::FIRST_DATA_GROUP;
-use pinion_state::members::Level;
+
 use pinion_wal::Term;
 use raft::eraftpb::{Message, MessageType};
 
@@ -54,6 +54,7 @@ fn replicas_move_away_and_back() -> Result<(), String> {
     for seed in (0..14).filter(|seed| replication_factor(*seed).is_some()) {
         let mut cluster = Cluster::found(seed, SIZE)?;
         let mut history = History::new(seed, cluster.groups.clone());
+        let mut voter_sets = std::collections::BTreeSet::new();
         for number in 0..6 {
             cluster.pass(&mut history, 2_000)?;
             run_until(&mut cluster, "moved", |cluster| cluster.move_replica(number))?;
@@ -62,9 +63,12 @@ fn replicas_move_away_and_back() -> Result<(), String> {
             cluster.crash_for(victim, Pattern::RandomHalf, 100);
             cluster.pass(&mut history, 5_000)?;
             fall_asleep(&mut cluster)?;
+            voter_sets.extend(
+                groups(&cluster).filter(|it| it.node.is_leader()).map(|it| it.configuration.voters.clone()),
+            );
             history.collect(&mut cluster)?;
         }
-        assert!(groups(&cluster).any(|group: &Group| group.state.is_vacated()), "seed {seed}");
+        assert!(voter_sets.len() > 1, "seed {seed}: no replica has moved");
     }
     Ok(())
 }
@@ -73,11 +77,6 @@ fn replicas_move_away_and_back() -> Result<(), String> {
 #[test]
 fn a_vacancy_votes_by_the_term_and_the_log_that_it_had() -> Result<(), String> {
     let mut cluster = Cluster::found(0, SIZE)?;
-    run_until(&mut cluster, "upgraded", |cluster| {
-        let nodes = cluster.places.iter_mut().flat_map(|place| &mut place.node);
-        nodes.for_each(|node| node.cores_mut()[0].raise_level(&|_| Some(Level::OWN)));
-        groups(cluster).all(|group| group.configuration.members.level == Level::OWN)
-    })?;
     run_until(&mut cluster, "moved", |cluster| cluster.move_replica(0))?;
     run_until(&mut cluster, "empty", |cluster| groups(cluster).any(|group| group.state.is_vacated()))?;
     let removed = groups(&cluster).find(|group| group.state.is_vacated()).expect("it was awaited");
