@@ -15,7 +15,7 @@ pub enum Reply<'a> {
     Good,
     /// No such key.
     Nil,
-    /// An error with its text.
+    /// An error with its text, or the first error inside an aggregate, such as the reply to EXEC.
     Error(&'a [u8]),
     /// Sent by the server on its own account; it answers nothing.
     Push,
@@ -47,22 +47,23 @@ pub fn next_reply(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, LoadError>
 }
 
 fn any_reply(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, LoadError> {
-    let Some(end) = whole(bytes, 0, 0)? else { return Ok(None) };
+    let mut error = None;
+    let Some(end) = whole(bytes, 0, 0, &mut error)? else { return Ok(None) };
     let reply = match (bytes[0], bytes[1]) {
-        (b'-', _) => Reply::Error(&bytes[1..end - 2]),
-        (b'!', _) => {
-            let text = bytes.iter().position(|&b| b == b'\n').map_or(1, |line| line + 1);
-            Reply::Error(&bytes[text..end - 2])
-        }
         (b'_', _) | (b'$' | b'*', b'-') => Reply::Nil,
         (b'>', _) => Reply::Push,
-        _ => Reply::Good,
+        _ => error.map_or(Reply::Good, Reply::Error),
     };
     Ok(Some((reply, end)))
 }
 
-/// Where the reply that begins at `at` ends; `None` when it is cut.
-fn whole(bytes: &[u8], at: usize, depth: u32) -> Result<Option<usize>, LoadError> {
+/// Where the reply that begins at `at` ends; `None` when it is cut. Stores its first error in `error`.
+fn whole<'a>(
+    bytes: &'a [u8],
+    at: usize,
+    depth: u32,
+    error: &mut Option<&'a [u8]>,
+) -> Result<Option<usize>, LoadError> {
     if let Some(length) = value_length(&bytes[at..]) {
         return Ok(Some(at + length).filter(|end| *end <= bytes.len()));
     }
@@ -90,11 +91,18 @@ fn whole(bytes: &[u8], at: usize, depth: u32) -> Result<Option<usize>, LoadError
             .ok_or_else(|| LoadError::Protocol(format!("length {:?}", String::from_utf8_lossy(digits))))
     };
     match bytes[at] {
-        b'+' | b':' | b'-' | b'_' | b'#' | b',' | b'(' => Ok(Some(after)),
+        b'-' => {
+            error.get_or_insert(&bytes[at + 1..after - 2]);
+            Ok(Some(after))
+        }
+        b'+' | b':' | b'_' | b'#' | b',' | b'(' => Ok(Some(after)),
         b'$' | b'=' | b'!' => match count()? {
             -1 => Ok(Some(after)),
             length => {
                 let end = after + length as usize + 2;
+                if bytes[at] == b'!' && bytes.len() >= end {
+                    error.get_or_insert(&bytes[after..end - 2]);
+                }
                 Ok((bytes.len() >= end).then_some(end))
             }
         },
@@ -105,7 +113,7 @@ fn whole(bytes: &[u8], at: usize, depth: u32) -> Result<Option<usize>, LoadError
             let elements = count()?.max(0) * if kind == b'%' { 2 } else { 1 };
             let mut end = after;
             for _ in 0..elements {
-                match whole(bytes, end, depth + 1)? {
+                match whole(bytes, end, depth + 1, error)? {
                     Some(next) => end = next,
                     None => return Ok(None),
                 }
@@ -118,6 +126,12 @@ fn whole(bytes: &[u8], at: usize, depth: u32) -> Result<Option<usize>, LoadError
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_inside_an_aggregate_fails_the_reply() {
+        let exec = b"*3\r\n+OK\r\n-WRONGTYPE first\r\n-ERR second\r\n";
+        assert_eq!(next_reply(exec).unwrap(), Some((Reply::Error(b"WRONGTYPE first"), exec.len())));
+    }
 
     #[test]
     fn replies_are_found_whole_wherever_the_stream_is_cut() {
