@@ -12,6 +12,11 @@ pub const KEY_BYTES: usize = 16;
 /// What stands before each request that a node takes over from another one (ASK).
 const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 
+/// Separates the commands of one operation.
+pub const SEPARATOR: &str = " ; ";
+/// The most commands in one operation. Its replies are counted in a byte, and ASKING doubles them.
+pub const COMMANDS_MAX: usize = 127;
+
 /// A key without its last three digits names a collection of 1,000 keys.
 const PREFIX_BYTES: usize = KEY_BYTES - 3;
 const RANDOM_BYTES: usize = 16;
@@ -106,15 +111,20 @@ impl Mix {
     /// Adds `COMMAND ARGUMENT...`, optionally with `=WEIGHT` or `=WEIGHT%` at its end. `__key__` and `__value__` are
     /// replaced wherever they stand; all of them in one request are the same. `__prefix__` is the key
     /// without its last three digits. Each `__random__` becomes 16 random digits of its own.
+    /// Commands that are joined by [`SEPARATOR`] form one operation, and share its key.
     ///
     /// # Errors
     /// A sentence that says what is wrong.
     pub fn add_command(&mut self, text: &str) -> Result<(), String> {
         let (command, weight) = split_weight(text)?;
-        if command.split_whitespace().next().is_none() {
+        let commands: Vec<&str> = command.split(SEPARATOR).collect();
+        if commands.len() > COMMANDS_MAX {
+            return Err(format!("an operation has {} commands; the limit is {COMMANDS_MAX}", commands.len()));
+        }
+        if commands.iter().any(|command| command.trim().is_empty()) {
             return Err(format!("the command {text:?} is empty; write for instance \"GET __key__=90\""));
         }
-        self.add(&[command], Naming::Chosen, weight)
+        self.add(&commands, Naming::Chosen, weight)
     }
 
     /// Adds a list such as `get=90,set=10`; the names are those of [`shorthand`].
@@ -299,7 +309,9 @@ fn compile(command: &str) -> Vec<Part> {
             {
                 Some(placeholder) => placeholder,
                 None => {
-                    let text = &rest[..next.len_utf8()];
+                    // The text extends to the next character that could start a placeholder.
+                    let first = next.len_utf8();
+                    let text = &rest[..rest[first..].find('_').map_or(rest.len(), |at| first + at)];
                     (text, Part::Text(text.into()), text.len())
                 }
             };
@@ -397,6 +409,18 @@ mod tests {
         let mut mix = Mix::default();
         mix.add_list("insert").expect("sound");
         assert!(sent(&mix, 1)[0].0.contains("key:000000000010"), "ten keys exist already");
+    }
+
+    #[test]
+    fn joined_commands_form_one_operation_on_one_key() {
+        let (mut joined, mut named) = (Mix::default(), Mix::default());
+        joined.add_command("GET __key__ ; SET __key__ __value__").unwrap();
+        named.add_list("rmw").unwrap();
+        assert_eq!(sent(&joined, 3), sent(&named, 3));
+        assert!(joined.add_command("PING ; ").unwrap_err().contains("empty"));
+        assert!(
+            joined.add_command(&["PING"; COMMANDS_MAX + 1].join(SEPARATOR)).unwrap_err().contains("limit")
+        );
     }
 
     #[test]

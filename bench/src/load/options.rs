@@ -90,7 +90,7 @@ pub struct Options {
     pub mix: Option<String>,
     /// Any command, such as "SETRANGE __key__ 10 __value__=5%". The weight follows the last `=`. Repeat it
     /// for a mix. `__prefix__` is the key without its last 3 digits, and `__random__` is 16 random digits.
-    /// Each `__any_key__` is another key, chosen uniformly
+    /// Each `__any_key__` is another key, chosen uniformly. Commands joined by " ; " form one operation
     #[arg(long, help_heading = "Workload")]
     pub command: Vec<String>,
     /// YCSB core workload, which sets the mix and the key distribution
