@@ -217,6 +217,7 @@ fn string_rows() -> Vec<Row> {
         Row { figures: &[Figure::P50, Figure::P99], ..ycsb },
         set(1),
         set(16),
+        set(64),
         Row::new(Suite::Cache, "get-cached", "GET from the block cache, P16", gets(16)).reading(),
     ]
 }
