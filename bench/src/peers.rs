@@ -4,13 +4,14 @@
 //! servers take turns under that load. The table shows Pinion beside the best peer of each row.
 //! The rows of the [`scoreboard`] also get a [`summary`] by family. Those in [`ranges`] and
 //! [`variants`] compare Pinion with itself, and those in [`engines`] compare its components with
-//! other libraries.
+//! other libraries. The suite `sweep`, in [`command_sweep`], times every data command.
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,
     reason = "a measurement has its own clock, files, processes and sockets"
 )]
 
+mod command_sweep;
 mod cores;
 mod engines;
 mod programs;
@@ -42,19 +43,22 @@ use table::Outcome;
 #[group(skip)]
 #[command(after_help = rows::help())]
 pub struct Options {
-    /// Suites or single rows to measure. The default is all but `cores` and the suites of other libraries
+    /// Suites or single rows to measure. The default is all but `cores`, `sweep` and the suites of other libraries
     rows: Vec<String>,
     /// Number of runs of each server per row
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pairs: u32,
-    /// Duration of one run in seconds: by default 2, or 1 on the scoreboard. Latency rows and etcd rows
-    /// run twice as long, and sustained SET 30 times as long
+    /// Duration of one run in seconds: by default 2, or 1 on the scoreboard and 0.03 in the sweep. Latency
+    /// rows and etcd rows run twice as long, and sustained SET 30 times as long
     #[arg(long)]
     seconds: Option<f64>,
     /// Number of keys, and of elements of each collection type: a multiple of 1000. The default is
     /// 1000000, or 200000 on the scoreboard and in the suite `groups`
     #[arg(long)]
     keys: Option<u64>,
+    /// Seed from which the sweep draws its sizes and pipeline depths. The default is a new one
+    #[arg(long)]
+    seed: Option<u32>,
     /// Run Pinion with its default settings, and let servers and clients use all CPUs
     #[arg(long)]
     defaults: bool,
@@ -74,7 +78,7 @@ pub struct Options {
     #[arg(long, default_value = "target/comparison")]
     install_dir: PathBuf,
     /// Write a bar chart to this SVG file. It shows the selected headline rows, or else those of the
-    /// scoreboard, or else all
+    /// scoreboard, or else all. The sweep has no chart
     #[arg(long, default_value = "target/comparison/chart.svg")]
     svg: PathBuf,
     /// Measure even if the machine is not idle
@@ -88,7 +92,11 @@ impl Options {
     }
 
     fn seconds(&self, suite: Suite) -> f64 {
-        self.seconds.unwrap_or(if suite.is_scoreboard() { 1.0 } else { 2.0 })
+        self.seconds.unwrap_or(match suite {
+            Suite::Sweep => command_sweep::RUN_SECONDS,
+            Suite::Scoreboard(_) => 1.0,
+            _ => 2.0,
+        })
     }
 
     fn peers(&self, suite: Suite) -> &'static [Peer] {
@@ -113,14 +121,14 @@ impl Options {
             {
                 "--defaults"
             }
+            Suite::Sweep if self.keys.is_some() => "--keys",
+            _ if suite != Suite::Sweep && self.seed.is_some() => "--seed",
             Suite::Cache | Suite::Growth if self.three_nodes => "--three-nodes",
             Suite::Etcd | Suite::Growth | Suite::Groups if self.against.is_some() => "--against",
             _ => return Ok(()),
         };
-        Err(format!(
-            "the suite {} does not support {flag}. Name other rows, such as scoreboard",
-            suite.name()
-        ))
+        let other = if flag == "--seed" { "sweep" } else { "scoreboard" };
+        Err(format!("the suite {} does not support {flag}. Name other rows, such as {other}", suite.name()))
     }
 }
 
@@ -136,17 +144,15 @@ pub fn run(options: &Options) -> Result<(), String> {
     if options.server_cpus.is_some() {
         return Err(format!("only the suite {} supports --server-cpus", cores::NAME));
     }
+    if options.rows.iter().any(|name| command_sweep::is_named_by(name)) {
+        return command_sweep::run(options);
+    }
     let rows = rows::select(&options.rows)?;
     rows.iter().try_for_each(|row| options.check(row.suite))?;
     let peers = rows.iter().flat_map(|row| options.peers(row.suite));
     let programs = Programs::install(&options.pinion, &options.install_dir, peers.copied())?;
-    compare::introduce(options.busy).map_err(|e| e.to_string())?;
-    if options.defaults {
-        say("Pinion has its default settings, and nothing is pinned");
-    } else if options.three_nodes {
-        say("Pinion runs on three nodes");
-    }
-    say(format_args!("runs of each server per row: {}\n\n{}", options.pairs, table::HEADER));
+    introduce(options)?;
+    say(format_args!("\n{}", table::HEADER));
     let (mut outcomes, mut failures) = (Vec::new(), Vec::new());
     // The fills use seed 1.
     let mut seeds = 2..;
@@ -154,7 +160,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         let sides = suites::start(options, &programs, rows);
         for row in rows {
             let sides = sides.as_ref().map_err(String::clone);
-            match sides.and_then(|sides| measure(options, sides, row, &mut seeds)) {
+            match sides.and_then(|sides| measure(options, &Vec::from_iter(sides), row, &mut seeds)) {
                 Ok(measured) => {
                     measured.iter().map(Outcome::line).for_each(say);
                     outcomes.extend(measured);
@@ -170,6 +176,18 @@ pub fn run(options: &Options) -> Result<(), String> {
         failures.extend(summarize(outcomes, &options.svg).err());
     }
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+}
+
+/// Checks that the machine is idle, and prints the conditions of the measurement.
+fn introduce(options: &Options) -> Result<(), String> {
+    compare::introduce(options.busy).map_err(|e| e.to_string())?;
+    if options.defaults {
+        say("Pinion has its default settings, and nothing is pinned");
+    } else if options.three_nodes {
+        say("Pinion runs on three nodes");
+    }
+    say(format_args!("runs of each server per row: {}", options.pairs));
+    Ok(())
 }
 
 /// The arguments of this command that compare storage engines on about `keys` rows. They select all
@@ -198,7 +216,7 @@ fn measure_cores(options: &Options) -> Result<(), String> {
 /// Runs a row on the sides in turn. Returns one outcome per figure, for the row and for its sequel.
 fn measure(
     options: &Options,
-    sides: &[Side],
+    sides: &[&Side],
     row: &Row,
     seeds: &mut RangeFrom<u64>,
 ) -> Result<Vec<Outcome>, String> {
@@ -207,9 +225,9 @@ fn measure(
         turns.extend(row.sequel.as_deref().map(|sequel| (&side.name, side, sequel)));
         turns.push((&baseline.title, side, baseline));
     }
-    // The scoreboard saves this wait if all servers are suspended, because it has so many short runs.
-    let waits_for_disks =
-        !options.busy && row.sequel.is_none() && (options.three_nodes || !row.suite.is_scoreboard());
+    // Suites with many short runs save this wait if all servers are suspended.
+    let has_short_runs = row.suite.is_scoreboard() || row.suite == Suite::Sweep;
+    let waits_for_disks = !options.busy && row.sequel.is_none() && (options.three_nodes || !has_short_runs);
     let seconds = options.seconds(row.suite) * row.times();
     let mut runs: Vec<_> = turns.iter().map(|&(name, ..)| (name.clone(), Vec::new())).collect();
     for _ in 0..options.pairs {

@@ -27,6 +27,13 @@ pub fn thousands(value: f64) -> String {
     text
 }
 
+/// A ratio with 2 decimal places, or with more if it needs them for 2 significant digits.
+#[must_use]
+pub fn ratio(value: f64) -> String {
+    let places = if value > 0.0 { (1.0 - value.log10().floor()).clamp(2.0, 6.0) as usize } else { 2 };
+    format!("{value:.places$}")
+}
+
 /// Microseconds with the unit that needs the fewest digits.
 #[must_use]
 pub fn duration(micros: f64) -> String {
@@ -54,5 +61,6 @@ mod tests {
         let durations = [0.0, 1.234, 56.78, 100.0, 999.4, 1000.0, 2345.0, 12e6];
         let expected = ["0 µs", "1.23 µs", "56.8 µs", "100 µs", "999 µs", "1 ms", "2.35 ms", "12 s"];
         assert_eq!(durations.map(duration), expected);
+        assert_eq!([12.0, 0.5, 0.083, 0.0031, 0.0].map(ratio), ["12.00", "0.50", "0.083", "0.0031", "0.00"]);
     }
 }

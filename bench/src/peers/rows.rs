@@ -32,6 +32,8 @@ pub enum Suite {
     Bullmq,
     Bystanders,
     Replicated,
+    /// Every data command. [`super::command_sweep`] draws these rows from a seed.
+    Sweep,
     /// Rows that start their own servers, and compare Pinion with itself.
     Standalone(&'static str),
     /// Rows that compare a component with another library. They run only if they are named.
@@ -57,6 +59,7 @@ impl Suite {
             Self::Bullmq => "bullmq",
             Self::Bystanders => "bystanders",
             Self::Replicated => "replicated",
+            Self::Sweep => "sweep",
             Self::Standalone(name) | Self::Engines(name) => name,
         }
     }
@@ -68,6 +71,7 @@ impl Suite {
             | Self::Collections
             | Self::Scoreboard(_)
             | Self::Sustained
+            | Self::Sweep
             | Self::Bullmq => &[Peer::Valkey, Peer::Redis],
             Self::Kvrocks => &[Peer::Kvrocks],
             Self::Postgres => &[Peer::Postgres],
@@ -171,7 +175,7 @@ impl Row {
     pub fn times(&self) -> f64 {
         self.times.unwrap_or(match (self.suite, self.figures) {
             (Suite::Sustained, _) => 30.0,
-            (_, [Figure::Rate | Figure::Cpu]) => 1.0,
+            (_, [Figure::Rate | Figure::RatePerCpu | Figure::Cpu]) => 1.0,
             _ => 2.0,
         })
     }
@@ -347,7 +351,9 @@ pub fn help() -> String {
     }
     text + "\n\n`scoreboard` selects its four families. Name one of their rows like scoreboard/scripts/queue.\n\
         `rocksdb`, `fjall`, `raft-engine` and `echo` run only if they are named. Name a row like fjall/overwrite.\n\
-        `cores` measures one node with 1, 2, 4 and more cores. It runs only if it is named, and alone."
+        `cores` measures one node with 1, 2, 4 and more cores. It runs only if it is named, and alone.\n\
+        `sweep` times every data command. It also runs alone. Name a part like sweep/hash, sweep/hash/hget or\n\
+        sweep/hash/hget/large."
 }
 
 #[cfg(test)]

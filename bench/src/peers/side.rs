@@ -64,10 +64,15 @@ impl Side {
 
     /// Resumes the servers for one run of a row.
     pub fn measure(&self, row: &Row, seconds: f64, seed: u64) -> Result<Run, String> {
+        self.while_resumed(|| self.run(row, seconds, seed))
+    }
+
+    /// Resumes the servers for the duration of `work`.
+    pub fn while_resumed<T>(&self, work: impl FnOnce() -> T) -> T {
         self.signal(Signal::CONT);
-        let run = self.run(row, seconds, seed);
+        let result = work();
         self.suspend();
-        run
+        result
     }
 
     /// Measures one run of a row on servers that are not suspended.
@@ -113,13 +118,19 @@ impl Side {
 
     /// Waits until the flushes and compactions have ended.
     pub fn settle(&self) -> Result<(), String> {
+        self.wait_until_quiet_for(Duration::from_secs(1))
+    }
+
+    /// Waits until the servers have been almost idle for one `interval`.
+    pub fn wait_until_quiet_for(&self, interval: Duration) -> Result<(), String> {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let cores = if self.is_pinned { self.servers.len() } else { cpus };
         let begun = Instant::now();
         while begun.elapsed() < SETTLE_MAX {
             let before = self.cpu_nanos();
-            std::thread::sleep(Duration::from_secs(1));
-            if self.cpu_nanos().saturating_sub(before) < QUIET_NANOS * cores as u64 {
+            std::thread::sleep(interval);
+            let nanos_per_second = self.cpu_nanos().saturating_sub(before) as f64 / interval.as_secs_f64();
+            if nanos_per_second < (QUIET_NANOS * cores as u64) as f64 {
                 return Ok(());
             }
         }
@@ -144,13 +155,19 @@ impl Side {
         output(&mut self.tool(line)).map(drop)
     }
 
-    /// Prepares the row's load, warms up, and measures it.
-    pub fn run_resp(&self, row: &Row, mut flags: load::Options) -> Result<Run, String> {
+    /// Loads the row's script, if it has one, and puts its digest into the commands.
+    pub fn load_script(&self, row: &Row, flags: &mut load::Options) -> Result<(), String> {
         if let Some(script) = row.script {
             let reply = self.servers[0].say(&format!("SCRIPT LOAD {script:?}"), &[])?;
             let digest = reply.text().ok_or("SCRIPT LOAD returned no digest")?;
             flags.command = flags.command.iter().map(|command| command.replace("__sha__", digest)).collect();
         }
+        Ok(())
+    }
+
+    /// Prepares the row's load, warms up, and measures it.
+    pub fn run_resp(&self, row: &Row, mut flags: load::Options) -> Result<Run, String> {
+        self.load_script(row, &mut flags)?;
         if row.pops {
             // The same seed chooses the same collections, so each returns to its size and none runs empty.
             flags.requests = Some((flags.seconds * POPS_PER_SECOND).ceil() as u64);

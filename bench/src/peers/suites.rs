@@ -82,10 +82,22 @@ pub fn start(options: &Options, programs: &Programs, rows: &[Row]) -> Result<Vec
         Suite::Standalone(_) | Suite::Engines(_) => {
             rows[0].start.expect("these rows start their own sides")(&starter, &rows[0])
         }
+        Suite::Sweep => unreachable!("the sweep draws its own data, and calls `start_sweep`"),
         Suite::Etcd => starter.clusters(&rows[0]),
         Suite::Growth => [10, 1].into_iter().map(|times| starter.grown(times, &rows[0])).collect(),
         Suite::Groups => [256, 1].into_iter().map(|groups| starter.divided(groups, &rows[0])).collect(),
     }
+}
+
+/// Starts the servers for one data set of the sweep, and fills each with `fill`. Pinion comes first.
+pub fn start_sweep(
+    options: &Options,
+    programs: &Programs,
+    keys: u64,
+    fill: impl Fn(&Side) -> Result<(), String>,
+) -> Result<Vec<Side>, String> {
+    let starter = Starter { options, programs, suite: Suite::Sweep, keys, client: Client::Resp };
+    starter.beside_peers(FOUR_GROUPS, |side, _| fill(side))
 }
 
 /// Starts the sides of one suite or row.

@@ -11,17 +11,20 @@ const COLUMNS_MAX: usize = 60;
 
 /// The measured rows of one family. There is at least one.
 pub struct Score {
-    family: Family,
+    pub title: String,
+    /// The number of rows that the family has, measured or not.
+    pub rows_total: usize,
     /// The title and the median ratio of each row.
-    rows: Vec<(String, f64)>,
+    pub rows: Vec<(String, f64)>,
 }
 
 impl Score {
     /// The scores of the families that occur in `outcomes`.
     pub fn collect(outcomes: &[Outcome]) -> Vec<Self> {
-        let score = |family| {
+        let score = |family: Family| {
             let own = outcomes.iter().filter(|outcome| outcome.suite == Suite::Scoreboard(family));
-            Self { family, rows: own.map(|outcome| (outcome.title.clone(), outcome.ratio().0)).collect() }
+            let rows = own.map(|outcome| (outcome.title.clone(), outcome.ratio().0)).collect();
+            Self { title: family.title().to_owned(), rows_total: family.rows().len(), rows }
         };
         Family::ALL.into_iter().map(score).filter(|score| !score.rows.is_empty()).collect()
     }
@@ -32,17 +35,13 @@ impl Score {
 
     /// Shows whether the mean lacks rows that failed or were not selected.
     fn coverage(&self) -> String {
-        format!("{} of {}", self.rows.len(), self.family.rows().len())
+        format!("{} of {}", self.rows.len(), self.rows_total)
     }
 
     fn line(&self) -> String {
         let (worst, ratio) = self.rows.iter().min_by(|a, b| a.1.total_cmp(&b.1)).expect("a score has a row");
-        format!(
-            "| {} | {} | {:.2} | {ratio:.2}: {worst} |",
-            self.family.title(),
-            self.coverage(),
-            self.mean()
-        )
+        let ratio = crate::text::ratio(*ratio);
+        format!("| {} | {} | {:.2} | {ratio}: {worst} |", self.title, self.coverage(), self.mean())
     }
 
     fn group(&self) -> Group {
@@ -51,7 +50,7 @@ impl Score {
         let mut bars = vec![bar("Geometric mean", self.mean())];
         bars.extend(self.rows.iter().map(|(title, ratio)| bar(title, *ratio)));
         let note = format!("{} rows; the line is the peer", self.coverage());
-        Group { title: self.family.title().to_owned(), note, bars }
+        Group { title: self.title.clone(), note, bars }
     }
 }
 
@@ -63,7 +62,13 @@ pub fn text(scores: &[Score]) -> String {
         let (below, above) = bar.split_at(bar.len().min(UNIT_COLUMNS));
         lines.push(format!("  {title:<28}{ratio:5.2} {below:<UNIT_COLUMNS$}|{above}"));
     }
-    lines.push("\n| Family | Rows | Geometric mean | Worst row |\n|---|---|---|---|".to_owned());
+    lines.push(format!("\n{}", table(scores)));
+    lines.join("\n")
+}
+
+/// A Markdown table with the mean and the worst row of each family.
+pub fn table(scores: &[Score]) -> String {
+    let mut lines = vec!["| Family | Rows | Geometric mean | Worst row |\n|---|---|---|---|".to_owned()];
     lines.extend(scores.iter().map(Score::line));
     lines.join("\n")
 }
@@ -81,7 +86,7 @@ mod tests {
     fn a_family_shows_its_geometric_mean_and_its_worst_row() {
         let rows =
             [("fast", 2.0), ("slow", 0.125), ("half", 0.5)].map(|(title, ratio)| (title.into(), ratio));
-        let scores = [Score { family: Family::Scripts, rows: rows.to_vec() }];
+        let scores = [Score { title: "Scripts".to_owned(), rows_total: 4, rows: rows.to_vec() }];
         let text = text(&scores);
         assert!(text.ends_with("| Scripts | 3 of 4 | 0.50 | 0.12: slow |"), "{text}");
         assert!(text.contains(" 0.50 ##########          |\n"), "{text}");

@@ -3,7 +3,7 @@
 use super::rows::{Row, Suite};
 use crate::compare::figures::{Metric, median};
 use crate::plot::bars::{self, Bar, Group};
-use crate::text::{duration, thousands};
+use crate::text::{self, duration, thousands};
 
 pub const HEADER: &str =
     "| Workload | Pinion | Best peer | Ratio (spread) | Server CPU per request |\n|---|---|---|---|---|";
@@ -44,10 +44,12 @@ impl Run {
     }
 }
 
-/// The measure that a line of the table compares. Lower is better, except for the rate.
+/// The measure that a line of the table compares. Lower is better, except for the rates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Figure {
     Rate,
+    /// Requests per second of the servers' CPU time.
+    RatePerCpu,
     P50,
     P99,
     P999,
@@ -60,9 +62,14 @@ pub enum Figure {
 }
 
 impl Figure {
+    const fn is_rate(self) -> bool {
+        matches!(self, Self::Rate | Self::RatePerCpu)
+    }
+
     const fn of(self, run: &Run) -> f64 {
         match self {
             Self::Rate => run.rate,
+            Self::RatePerCpu => 1e6 / run.cpu_micros,
             Self::P50 => run.p50_micros,
             Self::P99 => run.p99_micros,
             Self::P999 => run.p999_micros,
@@ -78,7 +85,7 @@ impl Figure {
     /// The text that follows the title of a row.
     const fn suffix(self) -> &'static str {
         match self {
-            Self::Rate => "",
+            Self::Rate | Self::RatePerCpu => "",
             Self::P50 => ", p50",
             Self::P99 => ", p99",
             Self::P999 => ", p99.9",
@@ -94,8 +101,8 @@ impl Figure {
     fn show(self, value: f64) -> String {
         match self {
             _ if value.is_nan() => "–".to_owned(),
-            Self::Rate if value >= 10_000.0 => format!("{}k/s", thousands(value / 1e3)),
-            Self::Rate => format!("{}/s", thousands(value)),
+            Self::Rate | Self::RatePerCpu if value >= 10_000.0 => format!("{}k/s", thousands(value / 1e3)),
+            Self::Rate | Self::RatePerCpu => format!("{}/s", thousands(value)),
             Self::P50 | Self::P99 | Self::P999 | Self::Max | Self::Cpu => duration(value),
             Self::CpuShare => format!("{:.2}%", value * 100.0),
             Self::Resident => format!("{} KiB", thousands(value)),
@@ -128,7 +135,7 @@ impl Outcome {
 
     /// The peer with the highest median rate, or with the lowest median of another figure.
     fn best_peer(&self) -> usize {
-        let score = |side: &usize| self.median(*side) * if self.figure == Figure::Rate { 1.0 } else { -1.0 };
+        let score = |side: &usize| self.median(*side) * if self.figure.is_rate() { 1.0 } else { -1.0 };
         (1..self.sides.len()).max_by(|a, b| score(a).total_cmp(&score(b))).expect("a row has a peer")
     }
 
@@ -140,12 +147,13 @@ impl Outcome {
     /// The line of the Markdown table.
     pub fn line(&self) -> String {
         let (best, (ratio, low, high)) = (self.best_peer(), self.ratio());
+        let [ratio, low, high] = [ratio, low, high].map(text::ratio);
         let cpu =
             |side: usize| median(&self.sides[side].1.iter().map(|run| run.cpu_micros).collect::<Vec<_>>());
         format!(
-            "| {}{} | {} | {}, {} | {ratio:.2} ({low:.2}–{high:.2}) | {} / {} |",
+            "| {}{} | {} | {}, {} | {ratio} ({low}–{high}) | {} / {} |",
             self.title,
-            if self.figure == Figure::Rate { "" } else { " (lower is better)" },
+            if self.figure.is_rate() { "" } else { " (lower is better)" },
             self.figure.show(self.median(0)),
             self.figure.show(self.median(best)),
             self.sides[best].0,
@@ -159,7 +167,7 @@ impl Outcome {
             let value = self.median(side);
             Bar { name: self.sides[side].0.clone(), value, label: self.figure.show(value) }
         };
-        let better = if self.figure == Figure::Rate { "higher" } else { "lower" };
+        let better = if self.figure.is_rate() { "higher" } else { "lower" };
         Group {
             title: self.title.clone(),
             note: format!("{:.2}× the best peer; {better} is better", self.ratio().0),

@@ -82,6 +82,21 @@ fn the_scoreboard_compares_two_binaries() {
 }
 
 #[test]
+#[ignore = "long: it measures the machine and starts servers"]
+fn the_sweep_prints_its_seed_and_lists_pointer_moves_apart() {
+    let Some(pinion) = pinion() else { return };
+    let rows = "sweep/string/lcs/small sweep/server/swapdb/small";
+    let mut command = Command::new(PROGRAM);
+    command.args(format!("peers {rows} --seed 7 --busy --defaults --pairs 1").split(' '));
+    let output = command.arg("--pinion").arg(&pinion).arg("--against").arg(&pinion).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    let (counted, apart) = text.split_once("moving a pointer").expect("the report has that section");
+    assert!(counted.contains("--seed 7") && counted.contains("| sweep/string/lcs/small"), "{text}");
+    assert!(apart.contains("| sweep/server/swapdb/small") && apart.contains("| All | 1 of 1 |"), "{text}");
+}
+
+#[test]
 #[ignore = "long: it starts a server for each number of cores"]
 fn the_rate_is_measured_and_drawn_by_cores() {
     let Some(pinion) = pinion() else { return };
@@ -174,6 +189,8 @@ fn a_suite_rejects_a_flag_that_it_would_ignore() {
         "ranges --three-nodes",
         "apply --defaults",
         "echo --against .",
+        "sweep --keys 1000",
+        "headline --seed 1",
     ] {
         let output = bench(&format!("peers {flags} --pinion missing"));
         let error = String::from_utf8_lossy(&output.stderr);
