@@ -132,6 +132,8 @@ struct Lingering {
     since: Mono,
     /// Its client has to take something by then.
     due: Mono,
+    /// The bytes that its client had taken at the last check.
+    taken_bytes: u64,
 }
 
 struct Sending {
@@ -147,9 +149,14 @@ impl Conn {
         &sending.buffer[sending.done..end]
     }
 
+    /// The bytes that the client has taken so far.
+    fn taken_now(&self) -> u64 {
+        taken_bytes(&self.socket).unwrap_or(self.given_bytes)
+    }
+
     /// Whether the client has taken anything since this was last asked.
     fn takes_more(&mut self) -> bool {
-        let taken_bytes = taken_bytes(&self.socket).unwrap_or(self.given_bytes);
+        let taken_bytes = self.taken_now();
         std::mem::replace(&mut self.taken_bytes, taken_bytes) != taken_bytes
     }
 
@@ -298,19 +305,19 @@ impl Net {
         state.wanted = false;
         self.go_on_closing(conn, ring);
         if let Some(state) = self.get(conn).filter(|state| state.sending.is_some()) {
-            state.takes_more();
-            self.lingering.push_back(Lingering { conn, since: now, due: now.plus_millis(LINGER_MS) });
+            let (due, taken_bytes) = (now.plus_millis(LINGER_MS), state.taken_now());
+            self.lingering.push_back(Lingering { conn, since: now, due, taken_bytes });
         }
     }
 
-    /// Breaks a connection if its client has taken nothing since the last call.
+    /// Breaks a connection, open or closing, if its client has taken nothing since the last call.
     pub fn break_idle(&mut self, conn: ConnId) {
         if let Some((pipe, pending)) = self.pipe(conn).filter(|(pipe, _)| pipe.is_stalled()) {
             pipe.cut(pending);
             return self.broken.push((conn, true));
         }
         let Some(state) = self.get(conn) else { return };
-        if state.takes_more() || state.sending.is_none() || state.broken || state.close != Close::No {
+        if state.takes_more() || state.sending.is_none() || state.broken {
             return;
         }
         state.cut();
@@ -349,7 +356,7 @@ impl Net {
 
     /// Cuts closing connections whose peers do not take what is left, and answers when the next is due.
     pub fn cut_lingering(&mut self, now: Mono) -> Option<Mono> {
-        while let Some(&Lingering { conn, since, due }) = self.lingering.front() {
+        while let Some(&Lingering { conn, since, due, taken_bytes: taken_before }) = self.lingering.front() {
             let Some(state) = self.get(conn).filter(|state| state.sending.is_some()) else {
                 self.lingering.pop_front();
                 continue;
@@ -357,7 +364,8 @@ impl Net {
             if now < due {
                 return Some(due);
             }
-            let goes_on = state.takes_more() && now < since.plus_millis(LINGER_MS_MAX);
+            let taken_bytes = state.taken_now();
+            let goes_on = taken_bytes != taken_before && now < since.plus_millis(LINGER_MS_MAX);
             if !goes_on {
                 // The send in the kernel fails, and its completion goes on with the close. A socket that is not
                 // connected any more needs no cut.
@@ -365,7 +373,8 @@ impl Net {
             }
             self.lingering.pop_front();
             if goes_on {
-                self.lingering.push_back(Lingering { conn, since, due: now.plus_millis(LINGER_MS) });
+                let due = now.plus_millis(LINGER_MS);
+                self.lingering.push_back(Lingering { conn, since, due, taken_bytes });
             }
         }
         None

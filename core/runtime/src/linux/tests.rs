@@ -393,6 +393,8 @@ fn a_closed_connection_whose_client_takes_nothing_is_cut() {
 
 /// Answers whatever it receives with more than a socket holds, and asks again and again whether its client takes any of it.
 struct Suspicious {
+    /// Whether it closes the connection after the answer.
+    closes: bool,
     conn: Option<crate::ConnId>,
     asked: Mono,
     broken: Arc<AtomicU64>,
@@ -404,6 +406,9 @@ impl Machine for Suspicious {
             match inbox.event(index) {
                 Event::Received { conn, .. } => {
                     outbox.send(conn, vec![7; 64 << 20]);
+                    if self.closes {
+                        outbox.close(conn);
+                    }
                     (self.conn, self.asked) = (Some(conn), now.mono);
                 }
                 Event::Broken { conn, idle } => {
@@ -435,9 +440,21 @@ impl Machine for Suspicious {
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]
 fn a_slow_client_is_told_from_one_that_takes_nothing() {
+    probe_a_client_that_slows_and_stops(false);
+}
+
+/// O11: a closing connection releases its output at a probe, and not only after its linger time.
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn a_closing_connection_is_probed_like_an_open_one() {
+    probe_a_client_that_slows_and_stops(true);
+}
+
+fn probe_a_client_that_slows_and_stops(closes: bool) {
     let broken = Arc::new(AtomicU64::new(0));
     let of_machine = broken.clone();
-    let machine = move || Suspicious { conn: None, asked: Mono::default(), broken: of_machine.clone() };
+    let machine =
+        move || Suspicious { closes, conn: None, asked: Mono::default(), broken: of_machine.clone() };
     with_machine(HostOptions::default(), machine, |address, siblings| {
         let mut stream = connect(address);
         rustix::net::sockopt::set_socket_recv_buffer_size(&stream, 64 << 10).expect("its size can be set");

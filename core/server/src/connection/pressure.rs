@@ -6,6 +6,7 @@
 //! | any | the largest client that has read nothing, or less than half, for 10 seconds; one per second |
 //!
 //! The core learns only of completed sends. So the host decides whether a client has read since its last probe.
+//! An urgent shortage also probes closing connections, which keep their output for seconds.
 
 use pinion_io::Mono;
 use pinion_runtime::budget::memory_budget::{Pressure, Urgency};
@@ -97,10 +98,7 @@ impl Connections {
         let (now, mut excess_bytes) = (self.now.mono, self.router.excess_bytes());
         // The link of a gateway carries the requests of many clients.
         let is_suspect = |conn: &&Connection| {
-            conn.unsent_bytes >= LONG_BYTES
-                && may_probe(conn, now)
-                && conn.phase != Phase::Closing
-                && !conn.session.peer.is_gateway()
+            conn.unsent_bytes >= LONG_BYTES && may_probe(conn, now) && !conn.session.peer.is_gateway()
         };
         let suspects = self.router.conns.iter().filter(is_suspect);
         let mut suspects: Vec<(usize, ConnId)> = suspects.map(|conn| (conn.unsent_bytes, conn.id)).collect();

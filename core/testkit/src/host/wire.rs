@@ -96,7 +96,7 @@ impl Wire {
     pub fn break_if_idle(&mut self) -> bool {
         let read_before = std::mem::replace(&mut self.read_before, self.read_bytes);
         let idle = read_before == self.read_bytes && !self.unread.is_empty() && !self.trickles;
-        if self.broken || self.closing.is_some() || !idle {
+        if self.broken || !idle {
             return false;
         }
         self.broken = true;

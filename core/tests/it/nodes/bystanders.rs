@@ -63,6 +63,28 @@ fn a_worker_gets_every_job_beside_clients_that_stop_reading() {
     }
 }
 
+/// O11: a closing connection still holds the replies that its client has not read.
+#[test]
+fn a_client_that_quits_without_reading_does_not_delay_others() {
+    let (mut cluster, worker) = small_server(seed(435));
+    let job = "j".repeat(50_000);
+    for key in 0..3 {
+        pipeline(&mut cluster, worker, &format!("SETRANGE {key} {REPLY_BUDGET_BYTES} x"));
+    }
+    pipeline(&mut cluster, worker, &format!("SET job {job}"));
+    for key in 0..3 {
+        let client = cluster.connect(0, 0);
+        cluster.set_reading(client, false);
+        send(&mut cluster, client, &format!("GETDEL {key}; QUIT"));
+    }
+    cluster.run_until(20, |_| false);
+    assert!(unread_bytes(&cluster) as u64 > REPLY_BUDGET_BYTES);
+    let begun = cluster.now();
+    assert!(pipeline(&mut cluster, worker, "GET job") == [Value::Bulk(Some(job.into()))]);
+    let waited_ms = cluster.now().nanos_since(begun) / 1_000_000;
+    assert!(waited_ms < 1_500, "the read took {waited_ms} ms");
+}
+
 /// O11
 #[test]
 fn a_subscriber_gets_every_message_beside_clients_that_stop_reading() {
