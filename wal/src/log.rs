@@ -34,6 +34,7 @@
 //! | damage affects as few groups as possible | a group's records are numbered; summaries and markers store the last number |
 //! | a segment is reused only when no group needs it | needed entries are counted per segment; headers record the oldest needed segment before an older one is overwritten |
 
+mod atomic;
 mod background;
 mod batching;
 mod buffer;

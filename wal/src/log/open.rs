@@ -137,6 +137,7 @@ impl Wal {
             stable: Position(0),
             stable_block: chain.end,
             open: None,
+            atomic: None,
             closed: VecDeque::new(),
             flights: VecDeque::new(),
             spare_buffers: VecDeque::new(),

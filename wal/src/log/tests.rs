@@ -8,6 +8,7 @@ use super::*;
 use crate::log::background::{Background, Outcome};
 use crate::{GroupId, LogId, LogIndex, Term};
 
+mod atomic;
 mod damage;
 mod encryption;
 mod fetch;

@@ -70,6 +70,8 @@ pub struct Wal {
     pub(super) stable: Position,
     pub(super) stable_block: BlockNumber,
     pub(super) open: Option<Open>,
+    /// Set between [`Wal::begin_atomic`] and [`Wal::end_atomic`]: the first block of the open flush.
+    pub(super) atomic: Option<BlockNumber>,
     pub(super) closed: VecDeque<Closed>,
     pub(super) flights: VecDeque<Flight>,
     pub(super) arena: Arena,
@@ -388,7 +390,7 @@ impl Wal {
             let start = *start.get_or_insert(Start { epoch: open.epoch, address });
             open.buffer.put(&header.encode());
             open.buffer.put(piece);
-            let half_full = open.buffer.len() * 2 >= self.options.flush_bytes_max;
+            let half_full = open.buffer.len() * 2 >= self.options.flush_bytes_max && self.atomic.is_none();
             left = rest;
             if left.is_empty() {
                 self.appended.0 += 1;
