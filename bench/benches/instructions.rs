@@ -3,6 +3,9 @@
 //! One core with 4 groups serves 50 connections, each with 16 pipelined operations. The core runs on
 //! the simulated host, so every run does the same work. Requests are encoded before the measured part.
 //!
+//! The workloads `lone-get` and `lone-set` have one connection without pipelining. They show the fixed
+//! cost of a turn and of a Raft entry.
+//!
 //! With the arguments `get|set CORES GROUPS PIPELINE`, it runs [`scaled`] instead.
 
 use pinion_server_testkit::{ClientId, Node, NodeOptions, World};
@@ -103,7 +106,7 @@ fn bulk(bytes: &[u8]) -> Vec<u8> {
 
 /// Sends one pipeline on every connection at a time. Each must be answered with `replies`.
 fn exchange(node: &mut Node, clients: &[ClientId], pipelines: &[Vec<u8>], replies: &[u8]) {
-    for round in pipelines.chunks(CONNECTIONS) {
+    for round in pipelines.chunks(clients.len()) {
         for (&client, pipeline) in clients.iter().zip(round) {
             node.send(client, pipeline);
         }
@@ -115,8 +118,8 @@ fn exchange(node: &mut Node, clients: &[ClientId], pipelines: &[Vec<u8>], replie
     }
 }
 
-/// Connects a client in the relaxed mode, in which a pipeline of one command takes the plain path.
-fn connect(node: &mut Node, core: usize) -> ClientId {
+/// Connects a client in the relaxed mode, in which a pipeline to several cores needs no jobs.
+fn connect_relaxed(node: &mut Node, core: usize) -> ClientId {
     let client = node.connect(core);
     exchange(node, &[client], &[array(&["PINION", "ORDER", "RELAXED"])], b"+OK\r\n");
     client
@@ -153,8 +156,9 @@ fn scaled(operation: Operation, cores: usize, groups: usize, pipeline: usize) {
     const REQUESTS_MIN: usize = 40_000;
     // The simulated disk is slow to fill large segments.
     let mut node = start(cores, groups, pinion_wal::Options { segment_bytes: 4 << 20, ..Default::default() });
-    let clients =
-        Vec::from_iter((0..cores * ARRIVALS * CYCLE).map(|number| connect(&mut node, number % cores)));
+    let clients = Vec::from_iter(
+        (0..cores * ARRIVALS * CYCLE).map(|number| connect_relaxed(&mut node, number % cores)),
+    );
     let per_round = cores * ARRIVALS * pipeline;
     let rounds = (REQUESTS_MIN / per_round).max(CYCLE);
     let mut run = |operation: Operation| {
@@ -181,6 +185,18 @@ fn scaled(operation: Operation, cores: usize, groups: usize, pipeline: usize) {
     println!("{}", rounds * per_round);
 }
 
+/// One client that waits for each reply.
+fn lone(operation: Operation) {
+    const REQUESTS: usize = 4_000;
+    let mut node = start(1, 4, pinion_wal::Options::default());
+    let (loader, clients) = (connect_relaxed(&mut node, 0), [node.connect(0)]);
+    exchange(&mut node, &[loader], &Operation::Set.pipelines(1, 1), &Operation::Set.replies(1));
+    let (requests, replies) =
+        (Vec::from_iter((0..REQUESTS).map(|it| operation.request(it, 2))), operation.replies(2));
+    measured(&mut || exchange(&mut node, &clients, &requests, &replies[..replies.len() / PIPELINE]));
+    println!("{REQUESTS}");
+}
+
 fn main() {
     // The operation that creates the keys, the measured one, and its number of passes.
     let (preload, operation, passes) = match std::env::args().nth(1).as_deref() {
@@ -193,6 +209,8 @@ fn main() {
         Some("hset") => (Operation::Hset, Operation::Hset, 1),
         Some("list") => (Operation::Rotate, Operation::Rotate, 1),
         Some("zadd") => (Operation::Zadd, Operation::Zadd, 1),
+        Some("lone-get") => return lone(Operation::Get),
+        Some("lone-set") => return lone(Operation::Set),
         _ => return println!("run tools/compat/instructions to count instructions"),
     };
     let shape = Vec::from_iter(std::env::args().skip(2).map(|word| word.parse::<usize>().expect("a number")));
@@ -200,7 +218,7 @@ fn main() {
         return scaled(operation, cores, groups, pipeline);
     }
     let mut node = start(1, 4, pinion_wal::Options::default());
-    let clients: Vec<ClientId> = (0..CONNECTIONS).map(|_| connect(&mut node, 0)).collect();
+    let clients: Vec<ClientId> = (0..CONNECTIONS).map(|_| node.connect(0)).collect();
 
     if matches!(operation, Operation::Script) {
         let load = array(&["SCRIPT", "LOAD", SCRIPT]);

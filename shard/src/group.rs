@@ -13,6 +13,7 @@
 pub(crate) mod adoption;
 mod backlog;
 pub(crate) mod copies;
+mod direct;
 mod followers;
 mod gate;
 mod led;
@@ -22,6 +23,7 @@ mod outsiders;
 mod overwriting;
 mod propose;
 pub(crate) mod replica_reads;
+mod rounds;
 mod state;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -31,8 +33,10 @@ mod vacating;
 mod vouching;
 mod waiting;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
+pub(crate) use direct::Visit;
 use gate::Gate;
 pub(crate) use gate::StepLocks;
 pub use led::Led;
@@ -52,7 +56,7 @@ pub(crate) use state::{Event, ReplicaState, Rows};
 pub use waiting::After;
 use waiting::{BatchLocation, BatchNumber, Wait, WaitingReads};
 
-use crate::clock::{Fetched, TimestampAllocator};
+use crate::clock::{Fetched, Issued, TimestampAllocator};
 use crate::consensus::lease::Lease;
 use crate::consensus::node::{Node, Unreachable};
 use crate::consensus::peer::{Condition, Notice};
@@ -99,6 +103,8 @@ pub struct Moment<'a> {
     pub allocator: &'a TimestampAllocator,
     /// What was fetched from the oracle of another node.
     pub fetched: &'a Fetched,
+    /// The timestamps that a round has taken for all its entries, and has not used yet.
+    pub reserved: Option<&'a Cell<Issued>>,
     pub entry_bytes_max: usize,
     pub wait_ms_max: u64,
     pub lock_wait_ms_max: u64,
@@ -531,7 +537,8 @@ impl Group {
         if !self.machine.apply.state().tenure.serves(read.epoch) {
             return gate::displace(read, to, out);
         }
-        let waits = after != After::Nothing && !(self.pending.is_empty() && self.proposed.is_empty());
+        let waits = after != After::Nothing && !(self.pending.is_empty() && self.proposed.is_empty())
+            || self.hides_durable_writes(moment) && self.reads_unapplied(read.read());
         let past_lag_ms = self.time_past_lag(time_ms);
         if !waits && self.may_read(now) && self.knows_enough(now, moment) {
             let published = self.machine.apply.published();

@@ -17,6 +17,7 @@ mod accounts;
 mod active_groups;
 mod catalog;
 mod counting;
+mod direct;
 mod duties;
 mod env;
 mod error;
@@ -39,6 +40,7 @@ mod ranges;
 mod ready;
 mod reclamation;
 mod replica_reads;
+pub(crate) mod rounds;
 mod scheduling;
 mod snapshots;
 mod space;
@@ -55,6 +57,7 @@ mod vacancies;
 use std::collections::BTreeMap;
 
 pub use counting::Counting;
+pub use direct::{DirectRead, Window};
 use duties::Duties;
 use env::Env;
 pub use error::{OpenError, Stopped};
@@ -70,6 +73,7 @@ use pinion_lsm::{Engine, FlushState};
 use pinion_wal::Wal;
 use quiescence::{Quiescence, Sleep};
 use reclamation::Reclamation;
+pub use rounds::Admission;
 use scheduling::Reported;
 use snapshots::Snapshots;
 pub use status::{FollowerStatus, ReplicaStatus};
@@ -129,6 +133,7 @@ pub struct Groups {
     scheduling: scheduling::Scheduling,
     sampling: traffic::Sampling,
     late: Late,
+    visits: direct::Visits,
     starts_writer: starts::Writer,
     stopped: Option<Stopped>,
     /// In the order in which they halted.

@@ -12,6 +12,7 @@
 //! | module | job |
 //! |---|---|
 //! | `outbound` | collects one turn's requests for one destination |
+//! | `round` | collects the writes that this core logs as one step |
 //! | `flight` | tracks requests until their replies arrive |
 //! | `message` | encodes requests and replies |
 //! | `forward` | exchanges requests with other nodes |
@@ -30,6 +31,7 @@ pub mod outbound;
 pub mod parking;
 mod responder;
 pub mod retry;
+pub mod round;
 
 use execute::Executor;
 use flight::{Flights, Recipient};
@@ -133,6 +135,7 @@ pub struct Exchange {
     cores: u16,
     /// This turn's requests: one entry per core of this node, then one per link.
     outbound_buffers: Vec<OutboundBuffer>,
+    round: round::Round,
     spare: Spare,
     executor: Executor,
     forwarder: Forwarder,
@@ -146,6 +149,7 @@ impl Exchange {
             core,
             cores,
             outbound_buffers: (0..cores).map(|_| OutboundBuffer::default()).collect(),
+            round: round::Round::default(),
             spare: Spare::default(),
             executor: Executor::default(),
             forwarder: neighbours.map(Forwarder::new).unwrap_or_default(),
@@ -292,7 +296,7 @@ impl Exchange {
     /// Asserts the invariants that hold between turns.
     pub fn check(&self) {
         assert!(self.outbound_buffers.iter().all(OutboundBuffer::is_empty), "a departure was left behind");
-        assert!(self.executor.foreign.is_empty());
+        assert!(self.executor.foreign.is_empty() && self.round.is_empty());
     }
 }
 

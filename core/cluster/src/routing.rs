@@ -130,6 +130,15 @@ impl Cluster {
         self.topology.is_some() && self.peering.is_some()
     }
 
+    /// Whether another node leads the group at a place in the routes, or clients are told that none can.
+    #[inline]
+    pub fn redirects_from(&self, place: u32) -> bool {
+        self.peering.as_ref().is_some_and(|peering| {
+            peering.led().get(place as usize).is_some_and(|led| led.away.is_some())
+                || self.redirects() && self.health.is_down(place as usize)
+        })
+    }
+
     /// The error for a client of `port` that asks for `slot`: MOVED if another node leads the slot, and
     /// CLUSTERDOWN if no node can. `None`: this node takes the request.
     pub fn redirection(&self, slot: Slot, port: Option<u16>) -> Option<String> {

@@ -21,6 +21,7 @@
 pub mod acl;
 mod action;
 mod blocking;
+mod class;
 mod client_condition;
 pub mod encode;
 mod error;
@@ -45,6 +46,7 @@ pub use action::{
     TransactionAsk,
 };
 pub use blocking::{Awaited, Blocking};
+pub use class::Class;
 pub use client_condition::ClientCondition;
 pub use encode::encode;
 pub use error::{CommandError, text};

@@ -76,7 +76,7 @@ impl CommandId {
 }
 
 /// The command of this name, in small or capital letters.
-#[inline]
+#[inline(always)]
 pub fn lookup(name: &[u8]) -> Option<CommandId> {
     let folded = fold(name)?;
     let mut place = place(folded);

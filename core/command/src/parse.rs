@@ -18,7 +18,7 @@ pub(super) type Parsed<'a> = Result<Action<'a>, CommandError<'a>>;
 /// What a request asks for, and which command it is, or why it is refused. The checks are made in the order of the oracle:
 /// there is such a command, it has as many arguments, the client may run commands, and this one with these keys, its
 /// arguments make sense.
-#[inline]
+#[inline(always)]
 pub fn resolve<'a>(
     request: Request<'a>,
     identity: &Identity,

@@ -7,7 +7,7 @@
 pub use super::family::{COUNT, TABLE};
 use pinion_protocol::resp::Request;
 
-use super::{Action, CommandError, Movable};
+use super::{Action, Class, CommandError, Movable};
 
 /// Turns the arguments of a request, whose arity is right, into what is to be done.
 pub type Parse = for<'a> fn(Request<'a>) -> Result<Action<'a>, CommandError<'a>>;
@@ -21,6 +21,8 @@ pub struct Spec {
     pub arity: i32,
     /// Flags.
     pub flags: &'static str,
+    /// The classes that do not follow from its flags.
+    pub class: Class,
     /// ACL categories.
     pub categories: &'static str,
     /// Hints for clients and proxies.
@@ -77,8 +79,9 @@ pub enum Kind {
 
 impl Spec {
     /// Whether `count` arguments, the name included, are a right number.
+    #[inline]
     pub fn takes(&self, count: usize) -> bool {
-        let count = i64::try_from(count).expect("requests are bounded");
+        let count = count as i64;
         if self.arity >= 0 { count == i64::from(self.arity) } else { count >= -i64::from(self.arity) }
     }
 
@@ -123,6 +126,7 @@ pub(super) const EMPTY: Spec = Spec {
     name: "",
     arity: 0,
     flags: "",
+    class: Class::NONE,
     categories: "",
     tips: "",
     keys: None,

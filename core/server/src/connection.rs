@@ -87,6 +87,9 @@ pub struct Connections {
     core: CoreId,
     /// The flight of the commands that this core answers itself in this turn.
     own_flight: Option<u32>,
+    /// The flight of this turn's direct reads, and the time that they took.
+    direct_flight: Option<u32>,
+    pub direct_ticks: u64,
     /// The number of clients accepted so far.
     next_client: u64,
     // Copied from the clock at the start of each turn, because nearly every method needs them.
@@ -117,6 +120,8 @@ impl Connections {
             by_client: FxHashMap::default(),
             core,
             own_flight: None,
+            direct_flight: None,
+            direct_ticks: 0,
             next_client: 0,
             now: Now::default(),
             begun_ticks: 0,
@@ -207,7 +212,7 @@ impl Connections {
     pub fn check(&self) {
         let Self { router, intake, .. } = self;
         router.check();
-        assert!(self.own_flight.is_none());
+        assert!(self.own_flight.is_none() && self.direct_flight.is_none());
         let blocked = router.conns.iter().filter(|conn| conn.halt.is_some()).count() as u64;
         assert_eq!(blocked, router.counters.clients_blocked, "clients that wait are counted wrongly");
         assert!(self.monitors.shown.is_empty(), "monitors were not shown everything");

@@ -5,7 +5,7 @@
 //! ```text
 //! 0 disk       apply and answer the writes whose I/O completed
 //! 1 messages   execute the requests of other cores, and deliver their replies
-//! 2 parse      parse client input, within a budget, and queue its reads and writes
+//! 2 parse      parse client input within a budget, answer its direct reads, and log its round
 //! 3 send       run the coordinator, and send one message to each other core or node that has requests
 //! 4 execute    execute this core's reads, then submit its write batches
 //! 5 groups     propose and log the submitted batches
@@ -19,12 +19,14 @@
 //! | module | job |
 //! |---|---|
 //! | `events` | passes events and messages to the parts |
+//! | `window` | parses the next commands of a connection |
+//! | `direct` | answers reads at once, if this core leads their groups |
+//! | `rounds` | adds writes to the round of this core |
 //! | `dispatch` | routes one command to the exchange or to an admin handler |
 //! | `transaction` | MULTI, EXEC and WATCH |
 //! | `coordination` | commands with keys in several groups |
-//! | `local_reads` | MGET and EXISTS, if this core leads all their groups |
 //! | `replica_reads` | reads from the local replica |
-//! | `order` | keeps pipelined commands in order |
+//! | `order` | chooses how a command runs, so that a pipeline keeps its order |
 //! | `records` | the requests of gateways |
 //! | `streamed` | requests the chunks of streamed replies |
 //! | `script`, `shipping` | scripts and functions, and the core that runs them |
@@ -37,10 +39,10 @@
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
 
 mod coordination;
+mod direct;
 mod dispatch;
 mod events;
 mod figures;
-mod local_reads;
 mod notes;
 mod order;
 mod pubsub;
@@ -49,12 +51,14 @@ mod records;
 mod replica_reads;
 pub mod reporter;
 mod retry;
+mod rounds;
 mod script;
 mod shipping;
 mod shutdown;
 mod streamed;
 mod transaction;
 mod user_lease;
+mod window;
 
 use std::rc::Rc;
 
@@ -410,13 +414,14 @@ impl Core {
 
     /// Phases 3 and 4.
     fn depart(&mut self, outbox: &mut Outbox) {
+        self.exchange().append_round();
         self.run_coordinator();
         if self.connections.router.has_streamed() {
             self.request_chunks();
         }
         let parsed = self.clock.counter();
         self.bus().follow_listeners();
-        self.connections.mark_own_flight_parsed(parsed);
+        self.connections.mark_own_flights(parsed);
         self.exchange().send(parsed, outbox);
         self.admin().ask(outbox);
         if self.exchange.has_local_requests() {
@@ -505,7 +510,7 @@ impl Core {
             wall_ms: clock.now.wall_ms,
         });
         connections.router.measure(record.as_mut(), end);
-        connections.end_own_flight();
+        connections.end_own_flights();
         more
     }
 

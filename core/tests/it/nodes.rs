@@ -48,6 +48,7 @@ mod replica_reads;
 mod replica_topology;
 mod retirements;
 mod retries;
+mod rounds;
 mod scale;
 mod scheduler;
 mod scripts;

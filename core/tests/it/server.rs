@@ -11,6 +11,7 @@ mod host;
 mod latency;
 mod limits;
 mod listen_sockets;
+mod locks;
 mod logs;
 mod memory;
 mod nodes;

@@ -139,8 +139,9 @@ impl Machine {
         }
     }
 
+    /// Answers a read once the disk has.
     #[inline(never)]
-    fn await_disk(&self, read: PendingRead, to: ReplyTo, failure: ReplyError) {
+    pub fn await_disk(&self, read: PendingRead, to: ReplyTo, failure: ReplyError) {
         let (late, unanswered, has_fallback) =
             (self.late.clone(), self.unanswered.clone(), self.has_fallback);
         let number = {

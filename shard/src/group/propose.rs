@@ -45,7 +45,7 @@ impl Group {
         let mut commands = 0;
         let mut batches = 0;
         // Timestamps that were fetched are no good for what came after they were asked for.
-        let issues = moment.allocator.issues(moment.mono);
+        let issues = moment.reserved.is_some() || moment.allocator.issues(moment.mono);
         let fits = |count, since| issues || moment.fetched.has(count, since);
         let goes_out = |first: &Pending| fits(first.batch.count().into(), first.since);
         let goes_out = self.pending.front().is_some_and(goes_out);
@@ -90,9 +90,7 @@ impl Group {
         count: u64,
         since: Mono,
     ) -> Result<(Timestamp, u64), Unready> {
-        // What predecessors proposed is applied.
-        let state = self.machine.apply.state();
-        let floor = self.last_stamp.max(self.served).max(state.last);
+        let (state, floor) = (self.machine.apply.state(), self.stamp_floor());
         // Timestamps at or below the floor are discarded and fetched again. The allocator has
         // passed the floor by then.
         for _ in 0..2 {
@@ -105,8 +103,17 @@ impl Group {
         Err(Unready)
     }
 
+    /// The highest timestamp that was proposed or served here. What predecessors proposed is applied.
+    pub fn stamp_floor(&self) -> Timestamp {
+        self.last_stamp.max(self.served).max(self.machine.apply.state().last)
+    }
+
     /// Timestamps of this node's oracle, or of another's that were asked for after the work came, and after this replica became ready.
     fn issue(&self, moment: &Moment<'_>, count: u64, since: Mono) -> Result<Issued, NoTime> {
+        if let Some(reserved) = moment.reserved {
+            let issued = reserved.get();
+            return Ok(reserved.replace(Issued { base: issued.base.plus(count), ..issued }));
+        }
         match moment.allocator.take(count, moment.mono) {
             Err(NoTime::Lease) => {
                 moment.fetched.take(count, since.max(self.ready_since.unwrap_or(moment.mono)))

@@ -98,6 +98,7 @@ fn write_a_key(machine: &mut Machine) {
 
 fn moment<'a>(mono: Mono, allocator: &'a TimestampAllocator, fetched: &'a Fetched) -> Moment<'a> {
     Moment {
+        reserved: None,
         mono,
         allocator,
         fetched,

@@ -1,5 +1,10 @@
-//! Lets keys expire for readers while an earlier write waits for memory, the disk or a quorum.
+//! Protects reads from the writes that are proposed and not applied.
 //!
+//! On a standalone node, a pipeline logs its writes to several groups in one flush, and each group applies them at its
+//! own pace. So a read waits for the durable writes to its keys. Otherwise a client could see a later write of that
+//! pipeline, and then miss an earlier one.
+//!
+//! Keys also expire for readers while an earlier write waits for memory, the disk or a quorum.
 //! A logged write judges expiry by the time of its entry. It must not find a key alive that a read has seen expired,
 //! so reads normally use the time of the oldest unapplied write. If that time *lags*, they use the current time instead.
 //!
@@ -10,18 +15,21 @@
 //!
 //! A read that names no keys never waits. It may omit a key that such a write then keeps alive.
 
+use pinion_io::planted;
+use pinion_state::operation::Program;
+use pinion_state::operation::transaction::Decoded;
 use pinion_state::transaction::RECORD_KEYSPACE;
-use pinion_state::{Prepared, batches};
+use pinion_state::{Key, Prepared, Read, batches};
 use pinion_wal::LogIndex;
 use rustc_hash::FxHashMap;
 
-use super::Group;
 use super::gate::KeySet;
+use super::{Group, Moment};
 
 /// Reads judge expiry by a time that is at most this many milliseconds behind.
 const LAG_MS_MAX: u64 = 100;
 
-/// The keys of the writes that are proposed and not applied. It exists only while the time of reads lags.
+/// The keys of the writes that are proposed and not applied. It exists only once a read has needed it.
 #[derive(Default)]
 pub(super) struct Unapplied {
     /// The latest time by which a read has passed those writes.
@@ -61,12 +69,45 @@ impl Group {
     pub(super) fn may_revive(&mut self, read: &Prepared<'_>, time_ms: u64) -> bool {
         let Some(oldest_ms) = self.oldest_write_ms() else { return false };
         let expiring = self.machine.apply.expiring_keys(read, oldest_ms..time_ms);
-        if expiring.is_empty() {
-            return false;
-        }
+        expiring.into_iter().any(|position| self.has_unapplied_write(position))
+    }
+
+    /// Whether an entry is durable and not applied, although another group may have applied a later one.
+    #[inline]
+    pub(super) fn hides_durable_writes(&self, moment: &Moment<'_>) -> bool {
+        self.proposed.front().is_some_and(|oldest| moment.is_alone && oldest.index <= self.node.committed())
+            && !planted::is("read-misses-durable-write")
+    }
+
+    /// Whether a read may look at a key that an unapplied entry writes.
+    #[inline(never)]
+    pub(super) fn reads_unapplied(&mut self, read: &Read<'_>) -> bool {
+        let mut is_written = false;
+        let mut check = |key: Key<'_>| is_written = is_written || self.has_unapplied_write(key.position().0);
+        let reads_all = match *read {
+            Read::Scan { .. } | Read::DbSize { .. } | Read::InSlot { .. } => true,
+            Read::Operation { operation } => match operation.transaction_message() {
+                None => Program::Operation(operation).for_each_key(check),
+                Some(Decoded::Peek(peek)) => {
+                    peek.keys.iter().map(Key::new).for_each(check);
+                    false
+                }
+                // Its locks have waited for the earlier writes.
+                Some(_) => false,
+            },
+            _ => {
+                read.for_each_key(&mut check);
+                false
+            }
+        };
+        is_written || reads_all && self.oldest_write_ms().is_some()
+    }
+
+    /// Whether an entry that is proposed and not applied may write the key at this position.
+    pub(super) fn has_unapplied_write(&mut self, position: u64) -> bool {
         let (applied, unapplied) = (self.machine.applied().index, self.index_unapplied());
-        let is_written = |at: &u64| unapplied.last_writes.get(at).is_some_and(|&index| index > applied);
-        unapplied.last_wide_write > applied || expiring.iter().any(is_written)
+        unapplied.last_wide_write > applied
+            || unapplied.last_writes.get(&position).is_some_and(|&index| index > applied)
     }
 
     /// The keys of the unapplied writes, or all keys if they are more than `count_max`.

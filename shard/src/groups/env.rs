@@ -96,7 +96,17 @@ impl Env {
         let Options { entry_bytes_max, wait_ms_max, lock_wait_ms_max, .. } = self.options;
         let (mono, allocator, fetched) = (self.now.mono, &*self.allocator, &self.fetched);
         let is_alone = !self.peers.has_company();
-        Moment { mono, allocator, fetched, entry_bytes_max, wait_ms_max, lock_wait_ms_max, refuse, is_alone }
+        Moment {
+            mono,
+            allocator,
+            fetched,
+            reserved: None,
+            entry_bytes_max,
+            wait_ms_max,
+            lock_wait_ms_max,
+            refuse,
+            is_alone,
+        }
     }
 
     /// Whether the list of members lacks this node.

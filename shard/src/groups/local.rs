@@ -1,4 +1,4 @@
-//! Serves the commands and transactions of this core directly, if it leads their groups.
+//! Serves the transactions of this core directly, if it leads their groups.
 
 use std::rc::{Rc, Weak};
 
@@ -6,45 +6,12 @@ use pinion_lsm::Timestamp;
 use pinion_state::operation::Operation;
 use pinion_state::operation::transaction::{Decoded, Fetch};
 use pinion_state::transaction::{AppendedRows, LentRows, TransactionId};
-use pinion_state::{Apply, BatchBuf, Key, Read, Replies, Row};
+use pinion_state::{BatchBuf, Read, Replies};
 use pinion_wal::GroupId;
 
 use super::Groups;
 
 impl Groups {
-    /// Passes the row of each key to `each`. `groups` has the group of each key. No entry applies meanwhile,
-    /// so the read is atomic without locks. After `None`, discard the rows and use a transaction.
-    pub fn read_together(
-        &mut self,
-        keys: &[Key<'_>],
-        groups: &[GroupId],
-        database: u8,
-        each: &mut dyn FnMut(Option<Row<'_>>) -> Option<()>,
-    ) -> Option<()> {
-        let (moment, mut places) = (self.env.moment(None), Vec::with_capacity(keys.len()));
-        // A direct-mapped cache of the groups that have begun the read, with their places.
-        let mut begun = [None; 16];
-        let (mut earliest_ms, mut latest_ms) = (u64::MAX, 0);
-        for (key, &group) in keys.iter().zip(groups) {
-            let at = match &mut begun[group.0 as usize % 16] {
-                Some((known, at)) if *known == group => *at,
-                slot => {
-                    let at = self.position_of(group).filter(|_| self.stopped.is_none())?;
-                    let (from_ms, to_ms) =
-                        self.members[at].group.begin_local_read(&moment, self.env.time_ms)?;
-                    (earliest_ms, latest_ms) = (earliest_ms.min(from_ms), latest_ms.max(to_ms));
-                    slot.insert((group, at)).1
-                }
-            };
-            places.push(self.members[at].group.is_readable(key).then_some(at)?);
-        }
-        let machines = Vec::from_iter(places.into_iter().map(|at| &self.members[at].group.machine.apply));
-        Apply::read_together(keys, &machines, database, earliest_ms..=latest_ms, each)?;
-        begun.into_iter().flatten().for_each(|(_, at)| self.members[at].group.load.reads += 1);
-        self.sample_keys(keys);
-        Some(())
-    }
-
     /// See [`LocalGroups::lend_rows`](pinion_state::transaction::LocalGroups::lend_rows).
     pub fn lend_rows(&mut self, group: GroupId, operation: Operation<'_>) -> Weak<LentRows> {
         let (Some(at), Some(Decoded::Fetch(Fetch { id, .. }))) =

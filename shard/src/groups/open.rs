@@ -230,6 +230,7 @@ impl Groups {
             scheduling: Scheduling::new(now.mono),
             sampling,
             late,
+            visits: Default::default(),
             starts_writer: Default::default(),
             stopped: None,
             halted: Vec::new(),

@@ -151,10 +151,7 @@ impl<C: Collector> Context<'_, C> {
         if self.state.outbound_buffers[usize::from(self.state.core.0)].is_empty() {
             return;
         }
-        if planted::is("core-kept-busy") && self.state.core.0 + 1 == self.state.cores {
-            let end = parsed + KEPT_BUSY_MICROS * self.clock.ticks.per_micro();
-            while self.clock.ticks.now() < end {}
-        }
+        self.spin_if_planted(parsed);
         self.end_reads(parsed);
         let mut batches =
             std::mem::take(&mut self.state.outbound_buffers[usize::from(self.state.core.0)].batches);
@@ -178,6 +175,14 @@ impl<C: Collector> Context<'_, C> {
         self.collector.mark_answered(ended, ended);
     }
 
+    #[inline]
+    pub(super) fn spin_if_planted(&self, since: u64) {
+        if planted::is("core-kept-busy") && self.state.core.0 + 1 == self.state.cores {
+            let end = since + KEPT_BUSY_MICROS * self.clock.ticks.per_micro();
+            while self.clock.ticks.now() < end {}
+        }
+    }
+
     fn submit_own(&mut self, batch: &mut OpenBatch, is_attempt: bool) {
         self.collector.counters().batches += 1;
         let finished = batch.finish(self.state.node, self.state.core);
@@ -192,6 +197,10 @@ impl<C: Collector> Context<'_, C> {
     }
 
     fn execute(&mut self, from: CoreId, items: &mut Items<'_>, begun: u64) {
+        // An item may be a lock request or a batch, which the admission of the round has not seen.
+        if !items.rest().is_empty() {
+            self.append_round();
+        }
         let mut window = Window::default();
         while let Some(item) = items.next() {
             match item {

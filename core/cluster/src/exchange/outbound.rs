@@ -60,12 +60,19 @@ impl OpenBatch {
         self.finished.take().unwrap_or_else(|| self.builder.take(Origin { node, core, slot: self.flight }))
     }
 
-    /// Registers the recipient of the reply to command `index`.
+    /// Adds the command that `push` encodes, and registers the recipient of its reply.
     #[inline]
-    fn join<W: Recipient>(&self, index: u32, waiter: W, flights: &mut Flights<W>) -> Written {
+    fn join<W: Recipient>(
+        &mut self,
+        push: impl FnOnce(&mut BatchBuilder) -> u32,
+        waiter: W,
+        flights: &mut Flights<W>,
+    ) -> Written {
+        let before = self.builder.len();
+        let index = push(&mut self.builder);
         let joined = flights.join(self.flight, waiter);
         assert_eq!(joined, index, "a batch's commands and its waiters are numbered alike");
-        Written { flight: self.flight, position: index + 1 }
+        Written { flight: self.flight, position: index + 1, bytes: self.builder.len() - before }
     }
 }
 
@@ -85,6 +92,8 @@ pub struct OutboundBuffer {
     pub(super) parking: Vec<u8>,
     /// The flights of those requests.
     pub(super) parked_flights: Vec<u32>,
+    /// The size that the next batches will probably reach.
+    pub(super) expected_bytes: usize,
 }
 
 /// Where a write went.
@@ -94,6 +103,8 @@ pub struct Written {
     pub flight: u32,
     /// How many commands the batch had with it.
     pub position: u32,
+    /// How much the batch has grown.
+    pub bytes: usize,
 }
 
 /// Buffers that one turn filled and the next one fills again.
@@ -147,8 +158,7 @@ impl OutboundBuffer {
     ) -> Written {
         let batch =
             self.open_batch(target, |builder| builder.has_room(argument_bytes), waiter, flights, spare);
-        let index = batch.builder.push(command);
-        batch.join(index, waiter, flights)
+        batch.join(|builder| builder.push(command), waiter, flights)
     }
 
     /// Adds an operation that writes, for `waiter`.
@@ -167,8 +177,7 @@ impl OutboundBuffer {
                 && !operation.is_transaction_message()
         };
         let batch = self.open_batch(target, fits, waiter, flights, spare);
-        let index = batch.builder.push_operation(operation);
-        batch.join(index, waiter, flights)
+        batch.join(|builder| builder.push_operation(operation), waiter, flights)
     }
 
     /// Adds a batch that takes no more commands. Its recipients wait in `flight`.
@@ -233,9 +242,7 @@ impl OutboundBuffer {
                 retries.open_batch(group, flight);
             }
             let mut buffer = spare.take();
-            if buffer.capacity() == 0 {
-                buffer = Vec::with_capacity(BATCH_BYTES_FIRST);
-            }
+            buffer.reserve(self.expected_bytes.clamp(BATCH_BYTES_FIRST, SPARE_BUFFER_BYTES_MAX));
             let builder = BatchBuilder::reuse(buffer).in_keyspace(keyspace).in_epoch(epoch);
             self.push_batch(OpenBatch { group, flight, builder, after: spare.take(), finished: None })
         });

@@ -119,14 +119,30 @@ impl Routes {
 
     /// The owner of a slot.
     #[must_use]
+    #[inline]
     pub fn of_slot(&self, slot: Slot) -> Route {
         self.all[usize::from(self.by_slot[usize::from(slot.0)])]
     }
 
     /// The place of the group that owns a slot, among [`Routes::groups`].
     #[must_use]
+    #[inline]
     pub fn place_of(&self, slot: Slot) -> u32 {
         u32::from(self.by_slot[usize::from(slot.0)])
+    }
+
+    /// The route at a place.
+    #[inline]
+    #[must_use]
+    pub fn at(&self, place: u32) -> Route {
+        self.all[place as usize]
+    }
+
+    /// The group at a place, with its epoch.
+    #[inline]
+    #[must_use]
+    pub fn target_at(&self, place: u32) -> (GroupId, u64) {
+        (self.at(place).group, self.epochs[place as usize])
     }
 
     /// The route of a data group. Core 0 refuses the requests for one that is not known.
@@ -136,6 +152,7 @@ impl Routes {
 
     /// The owner of a key.
     #[must_use]
+    #[inline]
     pub fn of_key(&self, key: &Key<'_>) -> Route {
         self.of_slot(key.slot())
     }
@@ -206,6 +223,7 @@ impl Ranges for Owners {
 
 /// The key of a write that has one; `None` for those over lists, or over everything.
 #[must_use]
+#[inline]
 pub const fn key_of_write<'a>(command: &Command<'a>) -> Option<Key<'a>> {
     match *command {
         Command::Set { key, .. }
@@ -229,6 +247,7 @@ pub const fn key_of_write<'a>(command: &Command<'a>) -> Option<Key<'a>> {
 
 /// The key of a read that has one; `None` for those over lists, or over everything.
 #[must_use]
+#[inline]
 pub const fn key_of_read<'a>(read: &Read<'a>) -> Option<Key<'a>> {
     read.single_key()
 }

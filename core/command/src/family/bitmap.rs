@@ -6,6 +6,7 @@ use pinion_state::{BitOp, Command, Read};
 use super::bitfield;
 use super::generic::keyed;
 use crate::action::{Action, KeyedKind};
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, integer, is, key};
 use crate::table::{EMPTY, Keys, Spec};
@@ -45,6 +46,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "bitop",
+        class: Class::COPIES,
         arity: -4,
         flags: "write denyoom",
         categories: "@write @bitmap @slow",

@@ -10,6 +10,7 @@ use pinion_state::operation::sorted_set::parse_score;
 use super::list::{MOVE_KEYS, POPPED, end, lmove, multi_pop, rpoplpush};
 use crate::action::Action;
 use crate::blocking::Awaited;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::movable::{KeySpec, Movable, counted_keys};
 use crate::parse::{Parsed, is, key_at};
@@ -24,6 +25,7 @@ const COUNTED_KEYS: Option<Movable> =
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "blpop",
+        class: Class::TAKES,
         arity: -3,
         flags: "write noscript blocking",
         categories: "@write @list @slow @blocking",
@@ -37,6 +39,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "brpop",
+        class: Class::TAKES,
         arity: -3,
         flags: "write noscript blocking",
         categories: "@write @list @slow @blocking",
@@ -50,6 +53,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "blmpop",
+        class: Class::POPS,
         arity: -5,
         flags: "write blocking movablekeys",
         categories: "@write @list @slow @blocking",
@@ -77,6 +81,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "brpoplpush",
+        class: Class::TAKES,
         arity: 4,
         flags: "write denyoom noscript blocking",
         categories: "@write @list @slow @blocking",
@@ -92,6 +97,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "bzpopmin",
+        class: Class::TAKES,
         arity: -3,
         flags: "write noscript blocking fast",
         categories: "@write @sortedset @fast @blocking",
@@ -105,6 +111,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "bzpopmax",
+        class: Class::TAKES,
         arity: -3,
         flags: "write noscript blocking fast",
         categories: "@write @sortedset @fast @blocking",
@@ -118,6 +125,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "bzmpop",
+        class: Class::POPS,
         arity: -5,
         flags: "write blocking movablekeys",
         categories: "@write @sortedset @slow @blocking",

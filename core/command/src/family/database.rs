@@ -6,6 +6,7 @@ use pinion_state::operation::keyspace::{SwapDb, Swapped, Transfer};
 
 use super::generic::{SAME_OBJECT, two_keys};
 use crate::action::{Action, KeyedKind};
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, integer, is, key};
 use crate::table::{EMPTY, Keys, Spec};
@@ -13,6 +14,7 @@ use crate::table::{EMPTY, Keys, Spec};
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "move",
+        class: Class::COPIES,
         arity: 3,
         flags: "write fast",
         categories: "@keyspace @write @fast",

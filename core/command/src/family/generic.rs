@@ -8,6 +8,7 @@ use super::containers::OBJECT;
 use super::restore;
 use super::string::Unit;
 use crate::action::{Action, Keyed, KeyedKind};
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, integer, is, key, pattern};
 use crate::table::{EMPTY, Keys, Spec};
@@ -230,6 +231,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "rename",
+        class: Class::COPIES,
         arity: 3,
         flags: "write",
         categories: "@keyspace @write @slow",
@@ -244,6 +246,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "renamenx",
+        class: Class::COPIES,
         arity: 3,
         flags: "write fast",
         categories: "@keyspace @write @fast",
@@ -258,6 +261,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "copy",
+        class: Class::COPIES,
         arity: -3,
         flags: "write denyoom",
         categories: "@keyspace @write @slow",
@@ -272,6 +276,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "dump",
+        class: Class::READS_COLLECTION,
         arity: 2,
         flags: "readonly",
         categories: "@keyspace @read @slow",
@@ -286,6 +291,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "restore",
+        class: Class::CHEAP.and(Class::COPIES),
         arity: -4,
         flags: "write denyoom",
         categories: "@keyspace @write @slow @dangerous",
@@ -299,6 +305,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "restore-asking",
+        class: Class::CHEAP,
         arity: -4,
         flags: "write denyoom asking",
         categories: "@keyspace @write @slow @dangerous",

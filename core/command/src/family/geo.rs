@@ -9,6 +9,7 @@ use pinion_state::operation::sorted_set::{ZAdd, add, parse_score};
 
 use super::sorted_set::parsers::{NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX};
 use crate::action::Action;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::movable::{Begin, Extent, KeySpec, KeyUse, Movable};
 use crate::parse::{Parsed, is, key, key_at};
@@ -28,6 +29,7 @@ const WRITE: Spec =
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "geoadd",
+        class: Class::CHEAP,
         arity: -5,
         since: "3.2.0",
         summary: "Adds members with coordinates to a sorted set",
@@ -73,6 +75,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "geosearchstore",
+        class: Class::COPIES,
         arity: -8,
         keys: Some(Keys { first: 1, last: 2, step: 1, flags: STORED, notes: "" }),
         second_key: Some("RO access"),
@@ -84,6 +87,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "georadius",
+        class: Class::COPIES,
         arity: -6,
         flags: "write denyoom movablekeys",
         categories: "@write @geo @slow",
@@ -97,6 +101,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "georadiusbymember",
+        class: Class::COPIES,
         arity: -5,
         flags: "write denyoom movablekeys",
         categories: "@write @geo @slow",

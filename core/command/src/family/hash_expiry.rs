@@ -8,6 +8,7 @@ use pinion_state::{Expire, SetWhen};
 
 use super::string::{Unit, time_option};
 use crate::action::Action;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, integer, is, key};
 use crate::table::{EMPTY, Keys, Spec};
@@ -94,6 +95,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hgetdel",
+        class: Class::TAKES,
         keys: Keys::only("RW access delete"),
         summary: "Reads and removes fields of a hash as one atomic step",
         parse: hgetdel,
@@ -101,6 +103,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hgetex",
+        class: Class::TAKES,
         summary: "Reads fields of a hash, and can change or clear their expiry",
         parse: hgetex,
         ..READ_AND_WRITE

@@ -9,6 +9,7 @@ use pinion_state::operation::list::{
 
 use super::hash::sample_count;
 use crate::action::Action;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::movable::{KeySpec, Movable, counted_keys};
 use crate::parse::{Parsed, integer, is, key, key_at};
@@ -76,6 +77,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lpop",
+        class: Class::POPS,
         arity: -2,
         flags: "write fast",
         categories: "@write @list @fast",
@@ -89,6 +91,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "rpop",
+        class: Class::POPS,
         arity: -2,
         flags: "write fast",
         categories: "@write @list @fast",
@@ -102,6 +105,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lmpop",
+        class: Class::POPS,
         arity: -4,
         flags: "write movablekeys",
         categories: "@write @list @slow",
@@ -118,6 +122,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lmove",
+        class: Class::TAKES.and(Class::CHEAP),
         arity: 5,
         flags: "write denyoom",
         categories: "@write @list @slow",
@@ -132,6 +137,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "rpoplpush",
+        class: Class::TAKES.and(Class::CHEAP),
         arity: 3,
         flags: "write denyoom",
         categories: "@write @list @slow",

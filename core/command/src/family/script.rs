@@ -3,6 +3,7 @@
 use pinion_protocol::resp::{Request, parse_i64};
 
 use crate::action::{Action, Local};
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::movable::{KeySpec, Movable, counted_keys};
 use crate::parse::{Parsed, integer, is, key_at, pattern};
@@ -116,6 +117,7 @@ const READS: Spec = Spec {
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "eval",
+        class: Class::WRITES,
         since: "2.6.0",
         summary: "Runs a Lua script as one atomic step",
         parse: |request| run(&request, Callee::Text, false),
@@ -129,6 +131,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "evalsha",
+        class: Class::WRITES,
         movable: Some(Movable {
             specs: &[KeySpec::counted(2, WRITTEN)],
             find: |request| counted_keys(request, 2, WRITTEN),
@@ -150,6 +153,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "fcall",
+        class: Class::WRITES,
         summary: "Runs a function of a library as one atomic step",
         parse: |request| run(&request, Callee::Function, false),
         ..WRITES

@@ -13,6 +13,7 @@ use pinion_state::operation::set::{
 use super::generic::{INVALID_CURSOR, ScanOptions, Scanned, scan_cursor};
 use super::hash::sample_count;
 use crate::action::Action;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::movable::{KeySpec, Movable, counted_keys};
 use crate::parse::{Parsed, is, key, key_at};
@@ -115,6 +116,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "spop",
+        class: Class::POPS,
         arity: -2,
         flags: "write fast",
         categories: "@write @set @fast",
@@ -215,6 +217,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "sinterstore",
+        class: Class::COPIES,
         arity: -3,
         flags: "write denyoom",
         categories: "@write @set @slow",
@@ -229,6 +232,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "sunionstore",
+        class: Class::COPIES,
         arity: -3,
         flags: "write denyoom",
         categories: "@write @set @slow",
@@ -243,6 +247,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "sdiffstore",
+        class: Class::COPIES,
         arity: -3,
         flags: "write denyoom",
         categories: "@write @set @slow",

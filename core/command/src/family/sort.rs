@@ -5,6 +5,7 @@ use pinion_state::operation::Sequence;
 use pinion_state::operation::sort::{Order, Pattern, Sort, SortStore};
 
 use crate::action::Action;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::movable::{Begin, Extent, KeySpec, KeyUse, Movable};
 use crate::parse::{Parsed, integer, is, key, key_at, pattern};
@@ -23,6 +24,7 @@ const TARGET_KEY: KeySpec =
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "sort",
+        class: Class::COPIES.and(Class::READS_COLLECTION),
         arity: -2,
         flags: "write denyoom movablekeys",
         categories: "@write @set @sortedset @list @slow @dangerous",
@@ -37,6 +39,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "sort_ro",
+        class: Class::READS_COLLECTION,
         arity: -2,
         flags: "readonly movablekeys",
         categories: "@read @set @sortedset @list @slow @dangerous",

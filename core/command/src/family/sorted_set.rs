@@ -9,6 +9,7 @@ use parsers::{
 use pinion_state::operation::sorted_set::{Aggregate, Combination, ZCard, ZScore, add};
 
 use crate::action::Action;
+use crate::class::Class;
 use crate::movable::{KeySpec, Movable, counted_keys};
 use crate::parse::key;
 use crate::table::{EMPTY, Keys, Spec};
@@ -113,6 +114,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zpopmin",
+        class: Class::POPS,
         arity: -2,
         since: "5.0.0",
         summary: "Takes members from the low end of a sorted set",
@@ -122,6 +124,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zpopmax",
+        class: Class::POPS,
         arity: -2,
         since: "5.0.0",
         summary: "Takes members from the high end of a sorted set",
@@ -131,6 +134,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zmpop",
+        class: Class::POPS,
         arity: -4,
         flags: "write movablekeys",
         keys: None,
@@ -269,6 +273,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zrangestore",
+        class: Class::COPIES,
         arity: -5,
         flags: "write denyoom",
         keys: Some(Keys { first: 1, last: 2, step: 1, flags: "OW update", notes: "" }),
@@ -311,6 +316,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zunionstore",
+        class: Class::COPIES,
         arity: -4,
         since: "2.0.0",
         summary: "Stores the members that any input has, with combined scores",
@@ -329,6 +335,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zinterstore",
+        class: Class::COPIES,
         arity: -4,
         since: "2.0.0",
         summary: "Stores the members that all inputs have, with combined scores",
@@ -347,6 +354,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zdiffstore",
+        class: Class::COPIES,
         arity: -4,
         since: "6.2.0",
         summary: "Stores the members that only the first input has",

@@ -9,6 +9,7 @@ pub(super) use ids::half as unsigned;
 use pinion_state::operation::stream::{XGroupDelConsumer, XGroupDestroy, XInfoConsumers, XInfoGroups, XLen};
 
 use crate::action::{Action, Local};
+use crate::class::Class;
 use crate::movable::{Begin, Extent, KeySpec, Movable};
 use crate::parse::{key, key_at};
 use crate::table::{EMPTY, Keys, Spec};
@@ -148,6 +149,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "xreadgroup",
+        class: Class::TAKES,
         arity: -7,
         flags: "write blocking movablekeys",
         categories: "@write @stream @slow @blocking",
@@ -178,6 +180,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "xclaim",
+        class: Class::TAKES,
         arity: -6,
         tips: "nondeterministic_output",
         keys: Keys::only("RW update"),
@@ -188,6 +191,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "xautoclaim",
+        class: Class::TAKES,
         arity: -6,
         tips: "nondeterministic_output",
         keys: Keys::only("RW delete"),

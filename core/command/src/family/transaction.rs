@@ -3,6 +3,7 @@
 use pinion_protocol::resp::Request;
 
 use crate::action::{Action, TransactionAsk};
+use crate::class::Class;
 use crate::parse::{Parsed, key_at};
 use crate::table::{EMPTY, Keys, Spec};
 
@@ -21,6 +22,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "exec",
+        class: Class::WRITES,
         arity: 1,
         flags: "noscript loading stale skip_slowlog",
         categories: "@slow @transaction",

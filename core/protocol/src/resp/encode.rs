@@ -196,6 +196,14 @@ impl<'a> Encoder<'a> {
             self.out.extend_from_slice(&[tag, b'0' + value as u8, b'\r', b'\n']);
             return;
         }
+        // Most lengths are in this range, and copies of a fixed size need no call.
+        if let Ok(value @ 10..1_000) = u16::try_from(value) {
+            let [hundreds, tens, ones] = [value / 100, value / 10 % 10, value % 10].map(|it| b'0' + it as u8);
+            return match value {
+                ..100 => self.out.extend_from_slice(&[tag, tens, ones, b'\r', b'\n']),
+                _ => self.out.extend_from_slice(&[tag, hundreds, tens, ones, b'\r', b'\n']),
+            };
+        }
         self.out.push(tag);
         self.out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
         self.end();

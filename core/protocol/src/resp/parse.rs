@@ -15,6 +15,8 @@ use super::limits::{
 };
 use super::request::{Arguments, Request, Span};
 
+const _: () = assert!(ARGUMENTS_UNAUTHENTICATED_MAX >= 9 && REQUEST_BYTES_MAX <= u32::MAX as usize);
+
 /// Spans a connection keeps room for between requests.
 const SPANS_KEPT_MAX: usize = 1024;
 
@@ -138,10 +140,14 @@ impl Parser {
         let (mut at, mut missing);
         if self.missing == 0 {
             spans.clear();
-            let Some((count, end)) = number(bytes, 1, ProtocolError::CountLineTooBig)? else {
-                return Ok(ParseStep::Need(bytes.len() + 1));
+            let (count, end) = match bytes {
+                // Nearly every request has at most 9 arguments, which is below every limit.
+                [_, count @ b'1'..=b'9', b'\r', _, ..] => (digit(*count), 4),
+                _ => match number(bytes, 1, ProtocolError::CountLineTooBig)? {
+                    Some((count, end)) => (argument_count(count, limits)?, end),
+                    None => return Ok(ParseStep::Need(bytes.len() + 1)),
+                },
             };
-            let count = argument_count(count, limits)?;
             at = end;
             if count == 0 {
                 self.at = at;
@@ -163,7 +169,8 @@ impl Parser {
             if end > bytes.len() {
                 return Ok(self.suspend(at, missing, spans, end));
             }
-            spans.push(Span::new(start, len));
+            // The request is shorter than 4 GiB.
+            spans.push(Span { start: start as u32, len: len as u32 });
             at = end;
             missing -= 1;
         }
@@ -262,6 +269,7 @@ fn bulk_start(bytes: &[u8], at: usize, limits: &Limits) -> Result<Option<(usize,
 }
 
 /// The value of a digit; 10 or more for any other byte.
+#[inline]
 fn digit(byte: u8) -> usize {
     byte.wrapping_sub(b'0') as usize
 }

@@ -89,11 +89,13 @@ impl<'a> Request<'a> {
 
     /// Count of arguments, the name included: at least 1.
     #[expect(clippy::len_without_is_empty, reason = "a request is never empty")]
+    #[inline]
     pub fn len(&self) -> usize {
         self.spans.len()
     }
 
     /// The command's name as the client wrote it.
+    #[inline]
     pub fn name(&self) -> &'a [u8] {
         self.arg(0)
     }

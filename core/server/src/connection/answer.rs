@@ -1,5 +1,6 @@
 //! Reserves the position of a reply, and answers commands that need no group.
 
+use pinion_cluster::exchange::flight::Flights;
 use pinion_cluster::waiter::{SequenceNumber, Waiter};
 use pinion_command::transaction::Transaction;
 use pinion_command::{CommandError, CommandId};
@@ -40,11 +41,13 @@ impl Connections {
     }
 
     /// A place in the order of a connection's replies.
+    #[inline]
     pub fn place(&mut self, conn: ConnId) -> SequenceNumber {
         let connection = self.router.conns.get_mut(conn).expect("a command comes from a connection");
         connection.ring.take_place(connection.arrivals.ticks())
     }
 
+    #[inline]
     pub fn take_place(&mut self, conn: ConnId, command: CommandId) -> Waiter {
         Waiter::Conn { conn, place: self.place(conn), command }
     }
@@ -63,26 +66,40 @@ impl Connections {
 
     /// The flight of the commands that this core answers itself in this turn.
     pub(super) fn own_flight(&mut self) -> u32 {
-        let flights = &mut self.router.flights;
-        *self.own_flight.get_or_insert_with(|| {
-            let flight = flights.start(None);
-            // Held until the end of the turn, so that the slot is not reused within it.
-            flights.hold(flight);
-            flight
-        })
+        *self.own_flight.get_or_insert_with(|| start_held(&mut self.router.flights))
     }
 
-    /// Records when the commands of that flight were parsed.
-    pub fn mark_own_flight_parsed(&mut self, ticks: u64) {
+    /// The flight of this turn's direct reads.
+    #[inline]
+    pub fn direct_flight(&mut self) -> u32 {
+        *self.direct_flight.get_or_insert_with(|| start_held(&mut self.router.flights))
+    }
+
+    /// Records when the commands of both flights were parsed. The direct reads count as if they had run after that.
+    pub fn mark_own_flights(&mut self, ticks: u64) {
+        let begun = ticks.saturating_sub(std::mem::take(&mut self.direct_ticks));
         if let Some(flight) = self.own_flight {
             self.router.flights.get_mut(flight).timing.mark(Stage::Parse, ticks);
         }
+        if let Some(flight) = self.direct_flight {
+            let timing = &mut self.router.flights.get_mut(flight).timing;
+            let marks =
+                [(Stage::Parse, begun), (Stage::Route, begun), (Stage::Admit, ticks), (Stage::Apply, ticks)];
+            marks.into_iter().for_each(|(stage, ticks)| timing.mark(stage, ticks));
+        }
     }
 
-    /// Releases that flight at the end of the turn.
-    pub fn end_own_flight(&mut self) {
-        if let Some(flight) = self.own_flight.take() {
+    /// Releases both flights at the end of the turn.
+    pub fn end_own_flights(&mut self) {
+        for flight in [self.own_flight.take(), self.direct_flight.take()].into_iter().flatten() {
             self.router.flights.release(flight);
         }
     }
+}
+
+/// Starts a flight that is held until the end of the turn, so that its slot is not reused within it.
+fn start_held(flights: &mut Flights<Waiter>) -> u32 {
+    let flight = flights.start(None);
+    flights.hold(flight);
+    flight
 }

@@ -336,6 +336,14 @@ impl Connection {
             && self.expected_bytes() < self.unsent_max(crowded)
     }
 
+    /// How many commands may begin before its limits are checked again. It is at least 1.
+    #[inline]
+    pub(crate) fn window_commands(&self, crowded: bool) -> usize {
+        let by_bytes =
+            if crowded { 1 } else { LONG_BYTES / self.newest_bytes.unwrap_or(UNKNOWN_BYTES).max(1) };
+        by_bytes.min(PENDING_REPLIES_MAX - self.ring.len()).clamp(1, super::intake::WINDOW_COMMANDS)
+    }
+
     /// Whether a connection that was stopped at a bound is far enough below it.
     #[must_use]
     pub fn may_resume(&self, crowded: bool) -> bool {

@@ -5,15 +5,16 @@
 //! [per-turn budget](super::portion), and resumes in first-in, first-out order.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use pinion_io::Mono;
-use pinion_protocol::resp::{Arguments, Limits, Next, Request};
+use pinion_protocol::resp::{Arguments, Limits, ProtocolError};
 use pinion_runtime::ConnId;
 use pinion_runtime::budget::memory_budget::Budgets;
 
 use super::Connections;
 use super::allowance::Allowance;
-use super::conn::Phase;
+use super::conn::{Connection, Phase};
 use super::oversize::INPUT_FLOOR_BYTES;
 use super::portion::{LONG_REPLY_BYTES_MAX, Made, Portion};
 
@@ -33,13 +34,33 @@ pub enum Flow {
     Wait,
 }
 
+/// The most commands that are parsed before the first of them runs.
+pub const WINDOW_COMMANDS: usize = 16;
+
+/// Room for the arguments of a window.
+pub type Arena = [Arguments; WINDOW_COMMANDS];
+
+/// How far a window has come in the input. Each offset is that of the first byte that is not done with.
+pub enum Progress {
+    /// More commands may follow.
+    Next(usize),
+    /// The next command waits until all earlier replies of the connection were sent.
+    Wait(usize),
+    /// The next command needs at least `need` bytes.
+    Incomplete {
+        at: usize,
+        need: usize,
+    },
+    Broken(ProtocolError),
+}
+
 /// Executes the commands that the intake parses.
 pub trait Server {
     /// The connections whose input is parsed.
     fn connections(&mut self) -> &mut Connections;
 
-    /// Starts one command.
-    fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow;
+    /// Parses and starts the next window of commands, which begins at offset `at` of the input.
+    fn run_window(&mut self, conn: ConnId, input: &[u8], at: usize, arena: &mut Arena) -> Progress;
 
     /// Executes the queued reads of this core's groups, which reveals the sizes of their replies.
     fn execute_reads(&mut self);
@@ -49,7 +70,8 @@ pub trait Server {
 pub struct Intake {
     /// What this turn has used of its budget.
     pub portion: Portion,
-    arguments: Arguments,
+    /// It is taken out while a connection is parsed.
+    arena: Option<Box<Arena>>,
     /// Connections whose input had to wait. Some may have resumed since.
     pub backlog: Vec<ConnId>,
     /// Connections that may resume, oldest first. A turn does not scan the whole backlog.
@@ -70,8 +92,9 @@ pub struct Intake {
     pub(super) rationed_until: Option<Mono>,
     /// The held input that is being parsed. It is taken out of its connection meanwhile.
     pub parsed_bytes: usize,
-    /// Whether no input follows the request that is being dispatched.
-    is_last_request: bool,
+    /// The bytes of the request that is being dispatched, and of the input after it.
+    request_bytes: usize,
+    later_bytes: usize,
     /// A connection may send this much before it waits for its writes. They then fit well into the
     /// half of the proposal memory within which a core accepts any write.
     pub window_bytes_max: usize,
@@ -85,7 +108,7 @@ impl Intake {
     pub fn new(budgets: &Budgets, value_bytes_max: usize) -> Self {
         Self {
             portion: Portion::default(),
-            arguments: Arguments::new(),
+            arena: None,
             backlog: Vec::new(),
             line: VecDeque::new(),
             long_line: VecDeque::new(),
@@ -96,7 +119,8 @@ impl Intake {
             partial_commands: Allowance::new(budgets.partial_commands.reservation()),
             rationed_until: None,
             parsed_bytes: 0,
-            is_last_request: false,
+            request_bytes: 0,
+            later_bytes: 0,
             waiting_writer: None,
             window_bytes_max: budgets.proposals.reservation().bytes() / 4,
             value_bytes_max,
@@ -178,13 +202,13 @@ fn take_in_held(server: &mut impl Server, conn: ConnId) {
 
 /// Parses commands and dispatches each. Answers how many bytes are done with.
 fn parse(server: &mut impl Server, conn: ConnId, bytes: &[u8]) -> usize {
-    let mut arguments = std::mem::take(&mut server.connections().intake.arguments);
-    let consumed = parse_with(server, conn, bytes, &mut arguments);
-    server.connections().intake.arguments = arguments;
+    let mut arena = server.connections().intake.arena.take().unwrap_or_default();
+    let consumed = parse_with(server, conn, bytes, &mut arena);
+    server.connections().intake.arena = Some(arena);
     consumed
 }
 
-fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arguments: &mut Arguments) -> usize {
+fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arena: &mut Arena) -> usize {
     let mut at = 0;
     loop {
         if server.connections().intake.portion.wants_look() {
@@ -214,32 +238,23 @@ fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arguments: &
             conns.queue(conn);
             return conns.stall(conn, at);
         }
-        conns.intake.portion.take(connection);
-        let limits = Limits {
-            authenticated: connection.session.client.identity.is_authenticated(),
-            bulk_bytes_max: conns.intake.value_bytes_max,
-        };
-        let next = connection.parser.next(&bytes[at..], arguments, &limits);
-        if let Next::Request { consumed, .. } = &next {
-            connection.arrivals.reach(at + consumed);
-            conns.intake.is_last_request = at + consumed == bytes.len();
-        }
-        match next {
-            Next::Request { request, consumed } => match server.dispatch(conn, request) {
-                Flow::Next => at += consumed,
-                Flow::Wait => {
-                    let conns = server.connections();
-                    if let Some(connection) = conns.router.conns.get_mut(conn) {
-                        connection.barrier = true;
-                    }
-                    return conns.stall(conn, at);
+        match server.run_window(conn, bytes, at, arena) {
+            Progress::Next(end) => at = end,
+            Progress::Wait(at) => {
+                let conns = server.connections();
+                if let Some(connection) = conns.router.conns.get_mut(conn) {
+                    connection.barrier = true;
                 }
-            },
-            Next::Incomplete { consumed, need } => {
-                connection.input_need = need;
-                return at + consumed;
+                return conns.stall(conn, at);
             }
-            Next::Broken { error } => {
+            Progress::Incomplete { at, need } => {
+                if let Some(connection) = server.connections().router.conns.get_mut(conn) {
+                    connection.input_need = need;
+                }
+                return at;
+            }
+            Progress::Broken(error) => {
+                let conns = server.connections();
                 conns.refuse_input(conn, |encoder| encoder.protocol_error(error));
                 if error.is_size_limit() {
                     conns.discard_input(conn);
@@ -324,14 +339,36 @@ impl Connections {
         consumed
     }
 
-    /// The length of the held input that is being parsed.
-    pub const fn parsed_bytes(&self) -> usize {
-        self.intake.parsed_bytes
+    /// What the parser accepts from a connection.
+    #[inline]
+    pub fn limits(&self, connection: &Connection) -> Limits {
+        let authenticated = connection.session.client.identity.is_authenticated();
+        Limits { authenticated, bulk_bytes_max: self.intake.value_bytes_max }
+    }
+
+    /// Makes a request the current one. It has the bytes `span` of an input of `input_bytes`.
+    #[inline]
+    pub fn begin_request(&mut self, conn: ConnId, span: Range<usize>, input_bytes: usize) {
+        (self.intake.request_bytes, self.intake.later_bytes) = (span.len(), input_bytes - span.end);
+        if let Some(connection) = self.router.conns.get_mut(conn) {
+            self.intake.portion.take(connection);
+            connection.arrivals.reach(span.end);
+        }
+    }
+
+    /// The length of the current request as it came.
+    pub const fn request_bytes(&self) -> usize {
+        self.intake.request_bytes
+    }
+
+    /// The length of the input after it.
+    pub const fn later_bytes(&self) -> usize {
+        self.intake.later_bytes
     }
 
     /// Whether the current command has arrived outside a pipeline.
     pub fn is_lone_command(&self, conn: ConnId) -> bool {
-        self.intake.is_last_request && !self.is_owed(conn)
+        self.intake.later_bytes == 0 && !self.is_owed(conn)
     }
 
     pub fn begin_portion(&mut self) {

@@ -66,6 +66,12 @@ impl Portion {
         self.unseen_bytes += connection.newest_bytes.unwrap_or(0).max(UNSEEN_BYTES_MAX / UNSEEN_COMMANDS_MAX);
     }
 
+    /// Adds reads that were answered at once.
+    #[inline]
+    pub const fn take_direct(&mut self, count: usize) {
+        self.commands += count;
+    }
+
     /// Notes that the command just added asks every core.
     pub const fn take_report(&mut self) {
         self.commands += REPORT_COMMANDS;

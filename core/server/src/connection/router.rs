@@ -10,6 +10,7 @@
 //! a write or a job goes to the `overflow`.
 
 mod collect;
+mod direct;
 mod displaced;
 mod feed;
 mod message_reserve;
@@ -23,6 +24,7 @@ mod room;
 mod script;
 mod streamed;
 
+pub(crate) use direct::DirectReply;
 use displaced::Displacements;
 pub(crate) use displaced::Rerun;
 pub(crate) use feed::Committed;
@@ -103,6 +105,16 @@ struct Open {
 enum HeadKind {
     Array,
     Page { cursor: u64 },
+}
+
+/// Where a reply goes in the order of its connection.
+#[derive(Clone, Copy)]
+enum Place {
+    Taken(SequenceNumber),
+    /// It answers the command that is beginning, whose last byte was read at `start_ticks`.
+    Next {
+        start_ticks: u64,
+    },
 }
 
 /// A reply that has left towards its client in this turn.
@@ -463,7 +475,9 @@ impl ReplyRouter {
                 return self.finish_script((conn, place, command), flight, value);
             }
             Reply::Nested(bytes) => {
-                self.note_nested(waiter, bytes.len());
+                if let Waiter::Conn { conn, command, .. } = waiter {
+                    self.note_collection(conn, command, bytes.len());
+                }
                 (reply, bytes.len())
             }
             Reply::Error(ReplyError::Unknown | ReplyError::Overloaded)
@@ -588,6 +602,17 @@ impl ReplyRouter {
         flight: u32,
         encode_reply: impl FnOnce(&mut Encoder<'_>),
     ) {
+        self.fill_at(conn, Place::Taken(place), flight, encode_reply);
+    }
+
+    #[inline(always)]
+    fn fill_at(
+        &mut self,
+        conn: ConnId,
+        place: Place,
+        flight: u32,
+        encode_reply: impl FnOnce(&mut Encoder<'_>),
+    ) {
         let connection = self.conns.get_mut(conn).filter(|connection| !connection.ring.is_abandoned());
         let Some(connection) = connection else { return self.flights.release(flight) };
         let protocol = connection.protocol();
@@ -599,24 +624,28 @@ impl ReplyRouter {
             connection.out = large.or_else(|| buffers.pop()).unwrap_or_else(Outbox::fresh_buffer);
         }
         let (mut newest_bytes, mut is_outage) = (0, false);
-        let expected = connection.ring.fill(
-            place,
-            flight,
-            &mut connection.out,
-            |out| {
-                let at = out.len();
-                encode_reply(&mut Encoder::new(out, protocol));
-                newest_bytes = out.len() - at;
-                if let Some((b'-', text)) = out[at..].split_first() {
-                    counters.errors += 1;
-                    command_stats.error(text);
-                    // A script can raise any text. Its commands can only be refused for lack of space.
-                    is_outage =
-                        order::is_outage(text) && (!*is_script_reply || text.starts_with(b"NOSPACE "));
-                }
-            },
-            |passed, sketch| left.push(Left { conn, passed, sketch }),
-        );
+        let encode = |out: &mut Vec<u8>| {
+            let at = out.len();
+            encode_reply(&mut Encoder::new(out, protocol));
+            newest_bytes = out.len() - at;
+            if let Some((b'-', text)) = out[at..].split_first() {
+                counters.errors += 1;
+                command_stats.error(text);
+                // A script can raise any text. Its commands can only be refused for lack of space.
+                is_outage = order::is_outage(text) && (!*is_script_reply || text.starts_with(b"NOSPACE "));
+            }
+        };
+        let pass = |passed, sketch| left.push(Left { conn, passed, sketch });
+        let (place, expected) = match place {
+            Place::Taken(place) => {
+                (place, connection.ring.fill(place, flight, &mut connection.out, encode, pass))
+            }
+            Place::Next { start_ticks } => {
+                let place = connection.ring.next_place();
+                connection.ring.fill_next((start_ticks, flight), &mut connection.out, encode, pass);
+                (place, 0)
+            }
+        };
         if is_outage {
             let since_left = connection.ring.first_place().0.wrapping_sub(place.0) as usize;
             let label =
@@ -648,6 +677,7 @@ impl ReplyRouter {
     }
 
     /// Answers a command of a connection that needs no group, in its order.
+    #[inline]
     pub fn answer_here(
         &mut self,
         conn: ConnId,
@@ -655,13 +685,8 @@ impl ReplyRouter {
         flight: u32,
         encode_reply: impl FnOnce(&mut Encoder<'_>),
     ) {
-        let Some(connection) = self.conns.get_mut(conn) else { return };
-        if connection.ring.is_abandoned() {
-            return;
-        }
-        let place = connection.ring.take_place(start_ticks);
         self.flights.hold(flight);
-        self.fill_counted(conn, place, flight, encode_reply);
+        self.fill_at(conn, Place::Next { start_ticks }, flight, encode_reply);
     }
 
     /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.

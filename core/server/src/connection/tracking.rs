@@ -13,7 +13,7 @@ use std::ops::Bound;
 
 use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::transaction::Transaction;
-use pinion_command::{Action, CommandId, Label, Tracking, TransactionAsk, key_uses, lookup};
+use pinion_command::{CommandId, Label, Tracking, key_uses, lookup};
 use pinion_protocol::bus::{Item, Items};
 use pinion_protocol::resp::{Encoder, Protocol, Request};
 use pinion_runtime::ConnId;
@@ -230,13 +230,7 @@ impl Connections {
     }
 
     /// Remembers the keys that a command is about to read. It runs again if the command has to wait.
-    pub fn track_command(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        action: &Action<'_>,
-        request: &Request<'_>,
-    ) {
+    pub fn track_command(&mut self, conn: ConnId, command: CommandId, is_exec: bool, request: &Request<'_>) {
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         let Some(tracking) = connection.session.client.tracking.as_deref_mut() else { return };
         let tracker = self.trackers.clients.get_mut(&conn).expect("its tracking is on");
@@ -251,9 +245,9 @@ impl Connections {
             tracker.caching_until = Some(SequenceNumber(place.0.wrapping_add(1)));
         }
         let mut remembers = tracking.remembers_reads();
-        match (transaction.map(Transaction::requests), action) {
-            (None, _) if remembers => self.trackers.remember_read(command, request, conn),
-            (Some(requests), Action::Transaction(TransactionAsk::Exec)) => {
+        match transaction.map(Transaction::requests) {
+            None if remembers => self.trackers.remember_read(command, request, conn),
+            Some(requests) if is_exec => {
                 for request in requests {
                     let command = lookup(request.name()).expect("only known commands are queued");
                     if Label::of(command, &request).name() == "client|caching" {

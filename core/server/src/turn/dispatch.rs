@@ -20,12 +20,11 @@ use pinion_state::operation::{Encode, OperationBuf};
 use pinion_state::{Command, Read, Slot};
 
 use super::Core;
+use super::order::Way;
 use super::transaction::{fails_at_exec, is_queued};
-use crate::connection::conn::takes::is_take;
 use crate::connection::conn::{Connection, Fence};
 use crate::connection::gathering::ScanQuery;
-use crate::connection::intake::Server;
-use crate::connection::{Connections, Flow, Sender};
+use crate::connection::{Flow, Sender};
 
 /// What a request is counted for that is refused by its arguments.
 #[cold]
@@ -51,13 +50,11 @@ const fn precedes_growth_refusal(error: &CommandError<'_>) -> bool {
 
 /// While memory or disk space is short, a command that may add data is refused before its arguments are looked at.
 #[cold]
-fn refuse_growth<'a>(
-    resolved: Resolved<'a>,
-    request: &Request<'a>,
-    refusal: CommandError<'a>,
-) -> Resolved<'a> {
+fn refuse_growth<'a>(resolved: &mut Resolved<'a>, request: &Request<'a>, refusal: CommandError<'a>) {
     let adds = pinion_command::find(*request).is_ok_and(|(_, spec)| refusal.applies_to(spec));
-    if adds && !resolved.as_ref().is_err_and(precedes_growth_refusal) { Err(refusal) } else { resolved }
+    if adds && !resolved.as_ref().is_err_and(precedes_growth_refusal) {
+        *resolved = Err(refusal);
+    }
 }
 
 /// The slot of a command whose keys lie in one.
@@ -73,16 +70,22 @@ fn slot_of(action: &Action<'_>) -> Option<Slot> {
     }
 }
 
-impl Server for Core {
-    #[inline]
-    fn connections(&mut self) -> &mut Connections {
-        &mut self.connections
-    }
-
-    fn dispatch(&mut self, conn: ConnId, request: Request<'_>) -> Flow {
+impl Core {
+    /// Starts a command that is not a direct read of a window.
+    #[inline(always)]
+    pub(super) fn dispatch<'a>(
+        &mut self,
+        conn: ConnId,
+        request: &Request<'a>,
+        resolved: &mut Resolved<'a>,
+    ) -> Flow {
+        if let Ok((_, action)) = resolved {
+            self.make_room_in_round(action, request);
+        }
+        self.check_growth(request, resolved);
         let Some(mut connection) = self.connections.router.conns.get(conn) else { return Flow::Next };
         if connection.fence.is_some() {
-            if !self.may_pass_fence(conn, request) {
+            if !self.may_pass_fence(conn, request, resolved) {
                 return Flow::Wait;
             }
             connection = self.connections.router.conns.get(conn).expect("it was just found");
@@ -90,45 +93,42 @@ impl Server for Core {
         if connection.transaction.as_deref().is_some_and(Transaction::awaits_watch) {
             return Flow::Wait;
         }
-        match self.resolve(connection, request) {
-            Ok((command, action)) => {
+        match resolved {
+            &mut Ok((command, ref mut action)) => {
                 if self.cluster.peering.is_some()
-                    && let Some(flow) = self.delay(conn, command, &action, &request)
+                    && let Some(flow) = self.delay(conn, command, action, request)
                 {
                     return flow;
                 }
                 if self.connections.may_hold_back()
-                    && let Some(flow) = self.connections.hold_back(conn, command, &action)
+                    && let Some(flow) = self.connections.hold_back(conn, command, action)
                 {
                     return flow;
                 }
                 if self.connections.has_listeners()
-                    && let Some(flow) = self.screen(conn, command, &action, &request)
+                    && let Some(flow) = self.screen(conn, command, action, request)
                 {
                     return flow;
                 }
                 self.begin(conn, command, action, request)
             }
             Err(error) => {
-                self.fail(conn, &error, &request);
+                self.fail(conn, error, request);
                 Flow::Next
             }
         }
     }
 
-    fn execute_reads(&mut self) {
-        self.connections.portion().look();
-        self.exchange().execute_reads();
-    }
-}
-
-impl Core {
-    #[inline]
     pub(super) fn resolve<'a>(&self, connection: &Connection, request: Request<'a>) -> Resolved<'a> {
-        let resolved = resolve(request, &connection.session.client.identity);
-        match self.growth_refusal() {
-            Some(refusal) => refuse_growth(resolved, &request, refusal),
-            None => resolved,
+        let mut resolved = resolve(request, &connection.session.client.identity);
+        self.check_growth(&request, &mut resolved);
+        resolved
+    }
+
+    #[inline]
+    fn check_growth<'a>(&self, request: &Request<'a>, resolved: &mut Resolved<'a>) {
+        if let Some(refusal) = self.growth_refusal() {
+            refuse_growth(resolved, request, refusal);
         }
     }
 
@@ -143,7 +143,7 @@ impl Core {
     }
 
     #[cold]
-    fn may_pass_fence(&mut self, conn: ConnId, request: Request<'_>) -> bool {
+    fn may_pass_fence(&mut self, conn: ConnId, request: &Request<'_>, resolved: &Resolved<'_>) -> bool {
         self.connections.router.conns.get_mut(conn).is_some_and(Connection::pass_fence)
             || self.connections.router.conns.get(conn).is_some_and(|connection| {
                 // Without space, a script reports a refused write as its result, and the next job must see that.
@@ -152,11 +152,9 @@ impl Core {
                 let Some(fence) = connection.fence.as_ref().filter(admits) else {
                     return false;
                 };
-                self.resolve(connection, request).is_ok_and(|(_, action)| match fence.shipped {
-                    Some((_, bytes)) => {
-                        super::shipping::follows_shipped(connection, bytes, &action, &request)
-                    }
-                    None => self.follows_jobs(conn, &action),
+                resolved.as_ref().is_ok_and(|(_, action)| match fence.shipped {
+                    Some((_, bytes)) => super::shipping::follows_shipped(connection, bytes, action, request),
+                    None => self.follows_jobs(conn, action),
                 })
             })
     }
@@ -270,25 +268,30 @@ impl Core {
     }
 
     /// Carries out a command that nothing holds back.
-    fn begin(&mut self, conn: ConnId, command: CommandId, action: Action<'_>, request: Request<'_>) -> Flow {
+    #[inline(always)]
+    fn begin(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        action: &mut Action<'_>,
+        request: &Request<'_>,
+    ) -> Flow {
         let Some(connection) = self.connections.router.conns.get_mut(conn) else { return Flow::Next };
-        let label = Label::of(command, &request);
         let replies = connection.session.client.replies;
-        connection.session.last = label;
-        connection.begin(label);
-        if self.clock.tracking {
-            connection.ring.sketch(command, &request);
-        }
-        if connection.transaction.as_deref().is_some_and(Transaction::is_open) && is_queued(&action) {
-            self.queue(conn, command, Some(&action), &request);
+        super::direct::begin(connection, command, request, self.clock.tracking);
+        if connection.transaction.as_deref().is_some_and(Transaction::is_open) && is_queued(action) {
+            self.queue(conn, command, Some(action), request);
             return Flow::Next;
         }
-        let flow = if is_take(command, &action) && !self.connections.router.may_take(conn) {
-            Flow::Wait
-        } else if let Some(flow) = self.keep_order(conn, command, &action, &request) {
-            flow
-        } else {
-            self.act(conn, command, action, request)
+        let flow = match self.choose_way(conn, command, action, request) {
+            Way::Round(place) => {
+                self.join_round(conn, command, (action, request), place);
+                Flow::Next
+            }
+            Way::Usual => self.act(conn, command, std::mem::replace(action, Action::DbSize), *request),
+            Way::Job => self.batch(conn, command, std::mem::replace(action, Action::DbSize), *request),
+            Way::Wait => Flow::Wait,
+            Way::Answered => Flow::Next,
         };
         if flow == Flow::Wait
             && let Some(connection) = self.connections.router.conns.get_mut(conn)
@@ -296,12 +299,19 @@ impl Core {
             // It begins again.
             connection.session.client.replies = replies;
         } else if self.connections.is_monitored() {
-            self.connections.show(conn, command, &request);
+            self.connections.show(conn, command, request);
         }
         flow
     }
 
-    fn act(&mut self, conn: ConnId, command: CommandId, action: Action<'_>, request: Request<'_>) -> Flow {
+    #[inline(never)]
+    pub(super) fn act(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        action: Action<'_>,
+        request: Request<'_>,
+    ) -> Flow {
         if self.cluster.peering.is_some() {
             if let Some(flow) = self.offer_to_replica(conn, command, &action) {
                 return flow;
@@ -334,7 +344,6 @@ impl Core {
             Action::Operation(ref operation) if self.is_copy(&action) => {
                 return self.copy(conn, command, operation.clone());
             }
-            Action::Keyed(keyed) if self.read_locally(conn, &keyed).is_some() => {}
             Action::Keyed(keyed) => match self.cluster.routes.owner_of(Span::of_keys(keyed.keys()).slots()) {
                 Some(route) => self.sender().keyed(conn, command, route, &keyed),
                 None => return self.coordinate(conn, command, |core| core.job_of_keyed(conn, &keyed)),

@@ -36,8 +36,12 @@ impl Core {
                 self.bus().take_sibling_packet(from, packet, outbox);
             }
         }
-        for index in 0..inbox.len() {
-            let event = inbox.event(index);
+        // A request of another core ends the round. If it comes first, it shares the entries of the round instead.
+        let takes_messages_first = self.settings.cores > 1 && self.cluster.peering.is_none();
+        let is_early = |event: &Event| takes_messages_first && matches!(event, Event::Message { .. });
+        let events = || (0..inbox.len()).map(|index| inbox.event(index));
+        let early = takes_messages_first.then(|| events().filter(is_early)).into_iter().flatten();
+        for event in early.chain(events().filter(|event| !is_early(event))) {
             if takes_changes_first && changes_in(event, inbox).is_some() {
                 continue;
             }

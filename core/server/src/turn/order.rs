@@ -1,24 +1,29 @@
-//! Makes the pipelined commands of a connection take effect in the order sent.
+//! Chooses how a command runs, so that the commands of a connection take effect in the order sent.
 //!
-//! A command waits until all earlier ones are answered, unless they belong to its [`Run`]. In a long pipeline,
-//! that would cost a sync per command. So the rest of it runs as jobs of the coordinator, which keeps their
-//! order and commits hundreds at once.
+//! | way | when |
+//! |---|---|
+//! | a [direct read](super::direct) or a write in a [round](super::rounds) | this core has its group, and all outstanding commands are of these kinds |
+//! | the usual path through the exchange | nothing is outstanding, or only commands of its [`Run`] |
+//! | a job of the coordinator | a long pipeline has had to wait, and this window of it follows |
+//! | it waits for the earlier replies | otherwise |
+//!
+//! Waiting costs a sync per command. The coordinator keeps the order of its jobs, and commits hundreds at once.
 //!
 //! After a command has failed, the later writes, scripts and messages of its pipeline are refused. The
 //! coordinator does the same for the jobs that it has queued.
 
 use std::rc::Rc;
-use std::sync::LazyLock;
 
 use pinion_cluster::coordinator::{self, Job, Program};
 use pinion_command::transaction::{ReplyPlan, Transaction};
 use pinion_command::{
-    Action, COUNT, CommandError, CommandId, KeyedKind, Local, PubSubAsk, ReadMode, Restore, ScriptAsk, Span,
-    TABLE, TransactionAsk, lookup,
+    Action, Class, CommandError, CommandId, KeyedKind, Local, PubSubAsk, ReadMode, Restore, ScriptAsk, Span,
+    TransactionAsk, lookup,
 };
 use pinion_io::planted;
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
+use pinion_shard::Admission;
 use pinion_state::operation::keyspace::{Query, RestoreString, Write};
 use pinion_state::operation::{Encode, OperationBuf};
 use pinion_state::part::Part;
@@ -29,21 +34,30 @@ use super::Core;
 use super::retry::{Access, access_of};
 use crate::connection::Flow;
 use crate::connection::conn::order::{EARLIER_COMMAND_FAILED, Failed, Run, may_write};
-use crate::connection::conn::{Connection, Way};
+use crate::connection::conn::takes::is_take;
+use crate::connection::conn::{self, Connection};
 
-/// A pipeline returns to the plain path after this many commands that need no order. A bulk load that follows
-/// another write thus keeps its rate.
-const BATCH_CREDIT: u8 = 64;
 /// A pipeline is long if this many commands, or this many further bytes, are waiting.
 const LONG_COMMANDS: usize = 8;
 const LONG_BYTES: usize = 4 << 10;
 /// A command that may write more takes the plain path, whose write limit is higher than that of a job.
-const BATCHED_BYTES_MAX: usize = 8 << 20;
+pub(super) const BATCHED_BYTES_MAX: usize = 8 << 20;
 /// For that estimate: the bytes of a row besides its key, and the growth of a payload that is restored.
 const ROW_BYTES: usize = 256;
 const PAYLOAD_GROWTH: usize = 256;
 /// About the bytes that RESP adds to an argument.
 const FRAMING_BYTES: usize = 8;
+
+/// How a command runs.
+pub(super) enum Way {
+    /// It joins the round, with the group at this place in the routes.
+    Round(u32),
+    Usual,
+    Job,
+    Wait,
+    /// It was a direct read, or it was refused.
+    Answered,
+}
 
 /// The job of a PUBLISH. It only holds the place of the message among the other jobs.
 struct Placeholder;
@@ -56,17 +70,6 @@ impl Program for Placeholder {
     }
 }
 
-/// Whether the work of a write on a collection can far exceed the size of its request. Such writes are never
-/// relaxed, because other clients would wait in the log for all of them. The coordinator lets clients take turns.
-#[inline]
-fn is_costly(command: CommandId) -> bool {
-    static BY_COMMAND: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
-        let cheap = ["rpoplpush", "lmove", "geoadd", "restore", "restore-asking"];
-        TABLE.each_ref().map(|it| it.has_flag("write") && !it.has_flag("fast") && !cheap.contains(&it.name))
-    });
-    BY_COMMAND[command.index()]
-}
-
 /// Whether a command concerns only its own connection, so that it need not wait for earlier ones.
 #[inline]
 pub(super) const fn is_private(action: &Action<'_>) -> bool {
@@ -76,13 +79,6 @@ pub(super) const fn is_private(action: &Action<'_>) -> bool {
         Action::Reads(_) => true,
         _ => false,
     }
-}
-
-/// Whether a command may write far more than its arguments.
-fn copies(command: CommandId) -> bool {
-    let name = command.spec().name;
-    let others = ["copy", "rename", "renamenx", "move", "sort", "bitop", "georadius", "georadiusbymember"];
-    name.ends_with("store") || others.contains(&name)
 }
 
 /// Whether [`Core::batch`] takes an action.
@@ -128,12 +124,12 @@ fn request_bytes(request: &Request<'_>) -> usize {
 }
 
 /// Estimates what a request writes, as far as its arguments show that. Each row of a collection repeats its key.
-fn written_bytes(command: CommandId, request: &Request<'_>) -> usize {
+pub(super) fn written_bytes(command: CommandId, request: &Request<'_>) -> usize {
     let count = || str::from_utf8(request.get(request.len() - 1)?).ok()?.parse::<u32>().ok();
     let rows = match command.spec().name {
         "bitop" => return usize::MAX,
         "restore" => return request_bytes(request) * PAYLOAD_GROWTH,
-        name if request.len() > 2 && name.contains("pop") => count().unwrap_or(1) as usize,
+        _ if request.len() > 2 && command.has(Class::POPS) => count().unwrap_or(1) as usize,
         _ => request.len(),
     };
     request_bytes(request) + rows * (request.get(1).map_or(0, <[u8]>::len) + ROW_BYTES)
@@ -145,7 +141,8 @@ impl Core {
     fn run_of(&self, connection: &Connection, command: CommandId, action: &Action<'_>) -> Run {
         let is_plain = match action {
             Action::Write(_) | Action::Read(_) | Action::BitField(_) | Action::Restore(_) => true,
-            Action::Operation(_) => !is_costly(command),
+            // Other clients would wait in the log for all costly writes. The coordinator lets clients take turns.
+            Action::Operation(_) => command.has(Class::CHEAP) || !command.has(Class::WRITES),
             Action::Keyed(keyed) => keyed.kind.has_independent_keys() || keyed.kind == KeyedKind::MSet,
             Action::PubSub(PubSubAsk::Publish(_)) => return Run::Messages,
             Action::Records(_) => return Run::Gateway,
@@ -170,78 +167,111 @@ impl Core {
             && access_of(action) == Access::Reads
     }
 
-    /// Delays, refuses or batches the command that is beginning. Returns `None` if it may take its usual path.
+    /// Chooses the way of the command that is beginning.
     #[inline(always)]
-    pub(super) fn keep_order(
+    pub(super) fn choose_way(
         &mut self,
         conn: ConnId,
         command: CommandId,
         action: &Action<'_>,
         request: &Request<'_>,
-    ) -> Option<Flow> {
-        let connection = self.connections.router.conns.get(conn).filter(|_| !is_private(action))?;
-        let (run, order) = (self.run_of(connection, command, action), &connection.order);
-        let mut flow = None;
-        if order.is_active() || !(connection.ring.is_empty() || order.continues(run)) {
-            flow = self.join_pipeline(conn, command, run, action, request);
-        } else if order.run == run {
-            return None;
+    ) -> Way {
+        if is_private(action) {
+            return Way::Usual;
         }
-        if flow.is_none() {
-            self.connections.router.conns.get_mut(conn)?.order.run = run;
+        if is_take(command, action) && !self.connections.router.may_take(conn) {
+            return Way::Wait;
         }
-        flow
+        if matches!(action, Action::Keyed(keyed) if self.read_keys_directly(conn, keyed).is_some()) {
+            return Way::Answered;
+        }
+        let Some(mut connection) = self.connections.router.conns.get(conn) else { return Way::Answered };
+        if connection.order.is_active() {
+            if let Some(way) = self.follow_pipeline(conn, command, action, request) {
+                return way;
+            }
+            connection = self.connections.router.conns.get(conn).expect("it was just found");
+        }
+        let mut is_throttled = false;
+        if self.keeps_local_order(connection) && connection.may_join_round() {
+            match self.admit_to_round(action, request) {
+                Ok(place) => return Way::Round(place),
+                Err(admission) => is_throttled = admission == Admission::Throttled,
+            }
+        }
+        self.begin_run(conn, command, action, is_throttled)
     }
 
-    #[inline(never)]
-    fn join_pipeline(
+    /// Lets a command take its usual path, if it may overlap with the outstanding ones.
+    fn begin_run(
         &mut self,
         conn: ConnId,
         command: CommandId,
-        run: Run,
+        action: &Action<'_>,
+        is_throttled: bool,
+    ) -> Way {
+        let Some(connection) = self.connections.router.conns.get(conn) else { return Way::Answered };
+        let run = match self.run_of(connection, command, action) {
+            Run::Alone if is_throttled => Run::Throttled,
+            run => run,
+        };
+        if run == Run::Admin {
+            // It may change the groups that have admitted the round.
+            self.exchange().append_round();
+        }
+        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return Way::Answered };
+        let order = &mut connection.order;
+        // A command that has passed a fence follows jobs as a job.
+        let may_begin = connection.ring.is_empty() || connection.fence.is_some() || order.continues(run);
+        if may_begin || planted::is("order-ignored") {
+            order.run = run;
+            return Way::Usual;
+        }
+        order.has_waited = !(is_throttled || order.run == Run::Throttled);
+        Way::Wait
+    }
+
+    /// Refuses a command after a failure, or makes it a job of a long pipeline.
+    #[inline(never)]
+    fn follow_pipeline(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
         action: &Action<'_>,
         request: &Request<'_>,
-    ) -> Option<Flow> {
-        let is_exec = matches!(action, Action::Transaction(TransactionAsk::Exec));
+    ) -> Option<Way> {
+        let run = self.run_of(self.connections.router.conns.get(conn)?, command, action);
         if self.refuse_after_failure(conn, run, action, request) {
-            return Some(Flow::Next);
+            return Some(Way::Answered);
         }
-        let (held_bytes, has_room) = (self.connections.parsed_bytes(), self.has_room_for_pipelines());
+        let (bytes, later_bytes) = (self.connections.request_bytes(), self.connections.later_bytes());
+        let has_room = self.has_room_for_pipelines();
         let connection = self.connections.router.conns.get_mut(conn)?;
         let (order, is_owed) = (&mut connection.order, !connection.ring.is_empty());
         if std::mem::take(&mut order.has_waited) {
-            let bytes = request_bytes(request);
-            let is_long = held_bytes > (LONG_COMMANDS * bytes).min(bytes + LONG_BYTES);
-            order.batch_credit = if is_long { BATCH_CREDIT } else { 0 };
+            order.is_batching = later_bytes > ((LONG_COMMANDS - 1) * bytes).min(LONG_BYTES);
+        } else if !is_owed {
+            // The window of jobs has ended, and the next one may need none.
+            order.is_batching = false;
         }
-        if order.batch_credit > 0 && (!has_room || written_bytes(command, request) > BATCHED_BYTES_MAX) {
-            order.batch_credit = 0;
+        if order.is_batching && (!has_room || written_bytes(command, request) > BATCHED_BYTES_MAX) {
+            order.is_batching = false;
             if is_owed {
                 order.has_waited = !has_room;
-                return Some(Flow::Wait);
+                return Some(Way::Wait);
             }
         }
+        let is_exec = matches!(action, Action::Transaction(TransactionAsk::Exec));
         let is_block_job =
             is_exec && self.connections.transaction(conn).is_some_and(|it| self.is_batched_block(conn, it));
-        if is_block_job || self.joins_batch(conn, action) {
-            if self.must_delay_job(conn) {
-                return Some(Flow::Wait);
-            }
-            let is_copy = self.is_copy(action);
-            let order = &mut self.connections.router.conns.get_mut(conn)?.order;
-            order.batch_credit =
-                if order.continues(run) && !is_copy { order.batch_credit - 1 } else { BATCH_CREDIT };
-            order.run = run;
-            return if is_exec { None } else { self.batch(conn, command, action, request) };
-        }
-        let connection = self.connections.router.conns.get_mut(conn)?;
-        // A command that has passed a fence follows jobs as a job.
-        let may_begin = !is_owed || connection.fence.is_some() || connection.order.continues(run);
-        if may_begin || planted::is("order-ignored") {
+        if !(is_block_job || self.joins_batch(conn, action)) {
             return None;
         }
-        connection.order.has_waited = true;
-        Some(Flow::Wait)
+        if self.must_delay_job(conn) {
+            return Some(Way::Wait);
+        }
+        self.connections.router.conns.get_mut(conn)?.order.run = run;
+        Some(if is_exec { Way::Usual } else { Way::Job })
     }
 
     /// Refuses a write, script or message that follows a failed command. Returns whether it did.
@@ -276,7 +306,7 @@ impl Core {
     /// Whether the pipeline of a connection runs as jobs.
     pub(super) fn is_batching(&self, conn: ConnId) -> bool {
         let order = self.connections.router.conns.get(conn).map(|it| &it.order);
-        order.is_some_and(|it| it.batch_credit > 0) && !self.account.out_of_space
+        order.is_some_and(|it| it.is_batching) && !self.account.out_of_space
     }
 
     /// Whether a command becomes one of those jobs. A job reads at the leaders, so replica reads stay out.
@@ -289,7 +319,8 @@ impl Core {
     /// Whether a block of one group joins those jobs. One that publishes may have no keys, and would overtake them.
     /// One that copies elements or writes much stays out too, because a job has a lower write limit.
     fn is_batched_block(&self, conn: ConnId, block: &Transaction) -> bool {
-        let stays_out = |command: CommandId| command.spec().name.ends_with("publish") || copies(command);
+        let stays_out =
+            |command: CommandId| command.spec().name.ends_with("publish") || command.has(Class::COPIES);
         let room_after = |room: usize, request: Request<'_>| {
             let command = lookup(request.name()).filter(|command| !stays_out(*command))?;
             room.checked_sub(written_bytes(command, &request))
@@ -303,25 +334,27 @@ impl Core {
         self.needs_coordinator(block) || self.is_batched_block(conn, block)
     }
 
-    /// Runs a command as a job. Returns `None` if it must take its usual path, which it may do now.
-    fn batch(
+    /// Runs a command as a job.
+    #[inline(never)]
+    pub(super) fn batch(
         &mut self,
         conn: ConnId,
         command: CommandId,
-        action: &Action<'_>,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
-        match *action {
-            Action::PubSub(ask) => self.batch_message(conn, command, ask, request),
+        action: Action<'_>,
+        request: Request<'_>,
+    ) -> Flow {
+        match action {
+            Action::PubSub(ask) => self.batch_message(conn, command, ask, &request),
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
-                return Some(Flow::Wait);
+                return Flow::Wait;
             }
-            _ => match operation_of(action) {
+            _ => match operation_of(&action) {
                 Some(operation) => self.batch_operation(conn, command, operation),
-                None => return self.connections.is_owed(conn).then_some(Flow::Wait),
+                None if self.connections.is_owed(conn) => return Flow::Wait,
+                None => return self.act(conn, command, action, request),
             },
         }
-        Some(Flow::Next)
+        Flow::Next
     }
 
     fn batch_message(&mut self, conn: ConnId, command: CommandId, ask: PubSubAsk, request: &Request<'_>) {
@@ -344,7 +377,7 @@ impl Core {
         let connection =
             self.connections.router.conns.get_mut(conn).expect("a command comes from a connection");
         let (place, follows_writes) = (connection.ring.next_place(), connection.awaits_writes());
-        connection.replica_reads.iter_mut().for_each(|state| state.note(place, Way::Leader));
+        connection.replica_reads.iter_mut().for_each(|state| state.note(place, conn::Way::Leader));
         let waiter = self.connections.take_place(conn, command);
         self.submit_job(conn, job, waiter);
         if follows_writes {

@@ -29,7 +29,12 @@ impl Core {
     ) -> Option<Flow> {
         let connection = self.connections.router.conns.get_mut(conn)?;
         if !connection.is_in_subscriber_mode() {
-            self.connections.track_command(conn, command, action, request);
+            self.connections.track_command(
+                conn,
+                command,
+                matches!(action, Action::Transaction(pinion_command::TransactionAsk::Exec)),
+                request,
+            );
             return None;
         }
         let label = Label::of(command, request);

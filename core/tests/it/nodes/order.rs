@@ -367,12 +367,12 @@ fn a_bulk_load_returns_to_the_plain_path() {
     let found = pipeline(
         &mut cluster,
         client,
-        &format!("DEL list; {}", repeated(1_000, |n| format!("RPUSH list {n}"))),
+        &format!("DEL list; {}", repeated(3_000, |n| format!("RPUSH list {n}"))),
     );
-    assert!(found.into_iter().eq((0..=1_000).map(Value::Int)));
+    assert!(found.into_iter().eq((0..=3_000).map(Value::Int)));
     let jobs: u64 =
         cluster.node(0).expect("it runs").machines().map(|core| core.counted().transactions).sum();
-    assert!(jobs < 100, "{jobs} jobs");
+    assert!(jobs <= 512, "{jobs} jobs are more than one window");
 }
 
 #[cfg(debug_assertions)]

@@ -2,10 +2,11 @@
 
 use std::rc::{Rc, Weak};
 
-use pinion_io::{Mono, planted};
+use pinion_io::Mono;
 use pinion_lsm::Timestamp;
 use pinion_state::transaction::{AppendedRows, LentRows, TransactionId};
-use pinion_state::{BatchBuf, Key, Replies, ReplyError, ScanPosition};
+use pinion_state::{BatchBuf, Replies, ReplyError, ScanPosition};
+use pinion_wal::LogIndex;
 
 use super::{Claim, KeySet, Stage};
 use crate::group::waiting::BatchLocation;
@@ -22,29 +23,34 @@ impl Claim {
 }
 
 impl Group {
-    /// Begins a read that is answered at once. Returns the earliest and the latest time by which the
-    /// group now judges expiry.
-    pub fn begin_local_read(&mut self, moment: &Moment<'_>, time_ms: u64) -> Option<(u64, u64)> {
-        let serves = self.state.refusal().or_else(|| self.elsewhere()).is_none()
-            && self.gate.is_restored
-            && self.machine.apply.state().tenure.serves(0);
-        let is_current = self.may_read(moment.mono) && self.knows_enough(moment.mono, moment);
-        (serves && (is_current || planted::is("local-read-without-lease"))).then(|| {
-            self.raise_served(self.machine.apply.published());
-            let earliest_ms = self.read_time(time_ms);
-            (earliest_ms, self.time_past_lag(time_ms).unwrap_or(earliest_ms))
+    /// Whether the gate knows all locks, so that the following checks are complete.
+    pub(in crate::group) const fn knows_locks(&self) -> bool {
+        self.gate.is_restored
+    }
+
+    /// Whether a transaction or a held batch may have claimed a key.
+    #[inline]
+    pub const fn has_claims(&self) -> bool {
+        !self.gate.is_empty()
+    }
+
+    /// Whether a request for the key at `position` would wait for a transaction or a held batch.
+    pub fn is_claimed(&self, position: u64, writes: bool) -> bool {
+        self.gate.claims.iter().any(|claim| {
+            (writes || !claim.is_shared)
+                && (claim.owner.is_some() || matches!(claim.stage, Stage::Held { batch: Some(_), .. }))
+                && claim.keys.overlaps(&KeySet::One(position))
         })
     }
 
-    /// Whether such a read may look at a key: the group owns it, and no writer at the gate has claimed it.
-    #[inline]
-    pub fn is_readable(&self, key: &Key<'_>) -> bool {
-        let blocks = |claim: &Claim| {
-            !claim.is_shared
-                && (claim.owner.is_some() || matches!(claim.stage, Stage::Held { .. }))
-                && claim.keys.overlaps(&KeySet::One(key.position().0))
-        };
-        self.machine.apply.state().owns(key.slot()) && !self.gate.claims.iter().any(blocks)
+    /// Takes a batch whose keys are not [claimed](Group::is_claimed), ahead of those that the gate holds.
+    pub fn submit_unclaimed(&mut self, batch: BatchBuf, now: Mono) {
+        let keys = (!self.gate.is_open).then(|| KeySet::of_entry(batch.as_bytes()));
+        self.enqueue(batch, now);
+        if let Some(keys) = keys {
+            let stage = Stage::Logged { batch: self.last_batch(), index: LogIndex(0) };
+            self.gate.push(Claim::new(keys, false, None, stage));
+        }
     }
 
     /// Lends the rows to a running transaction until its locks end.

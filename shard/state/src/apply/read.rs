@@ -175,6 +175,12 @@ impl Apply {
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
         let (database, read) = read.split_database();
+        self.prepare_in(database, read)
+    }
+
+    /// The same for a read that is not wrapped in a database.
+    #[inline(always)]
+    pub fn prepare_in<'a>(&self, database: u8, read: Read<'a>) -> Prepared<'a> {
         let keyspace = self.state().databases.stored(Keyspace::of_database(database));
         let prefetch = match read {
             // EXPIRETIME needs the time shift, which only a transaction context has.

@@ -56,6 +56,7 @@ impl MetadataKey {
 }
 
 /// Decodes a version of a metadata row. Returns `None` if it is deleted, flushed or expired.
+#[inline]
 pub(crate) fn live<'r>(
     at: Timestamp,
     cell: Cell<'r>,

@@ -111,6 +111,13 @@ pub trait Encode {
 pub struct OperationBuf(Vec<u8>);
 
 impl OperationBuf {
+    /// Moves the operation out. What is left must only be dropped.
+    #[inline]
+    #[must_use]
+    pub fn take(&mut self) -> Self {
+        Self(std::mem::take(&mut self.0))
+    }
+
     /// Borrows the operation.
     #[must_use]
     pub fn as_operation(&self) -> Operation<'_> {

@@ -140,6 +140,7 @@ pub struct Key<'a> {
 impl<'a> Key<'a> {
     /// A key as a client named it.
     #[must_use]
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, hash: xxh3_64(bytes), slot: Slot::of(bytes) }
     }
@@ -170,6 +171,7 @@ impl<'a> Key<'a> {
 
     /// The key of this key's row of `kind`.
     #[must_use]
+    #[inline]
     pub fn row(&self, keyspace: Keyspace, kind: RowKind) -> RowKey {
         RowKey::encode(keyspace, self, kind)
     }
@@ -245,6 +247,7 @@ enum Repr {
 }
 
 impl RowKey {
+    #[inline]
     fn encode(keyspace: Keyspace, key: &Key<'_>, kind: RowKind) -> Self {
         let (prefix, raw) = (prefix(keyspace, key.position()), key.bytes());
         let len = PREFIX_BYTES + raw.len() + SUFFIX_BYTES;
@@ -256,8 +259,13 @@ impl RowKey {
             bytes[len - SUFFIX_BYTES..len].copy_from_slice(&[0, 1, kind as u8]);
             return Self(Repr::Inline { len: len as u8, bytes });
         }
-        let mut bytes = Vec::with_capacity(2 * len);
-        bytes.extend_from_slice(&prefix);
+        Self::escape(&prefix, raw, kind)
+    }
+
+    #[inline(never)]
+    fn escape(prefix: &[u8], raw: &[u8], kind: RowKind) -> Self {
+        let mut bytes = Vec::with_capacity(2 * (prefix.len() + raw.len() + SUFFIX_BYTES));
+        bytes.extend_from_slice(prefix);
         for &byte in raw {
             bytes.push(byte);
             if byte == 0 {
@@ -310,6 +318,7 @@ impl RowKey {
 
     /// The encoded bytes.
     #[must_use]
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             Repr::Inline { len, bytes } => &bytes[..usize::from(*len)],
@@ -321,6 +330,7 @@ impl RowKey {
 impl Deref for RowKey {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         self.as_bytes()
     }

@@ -133,6 +133,7 @@ impl<'a> Row<'a> {
     }
 
     /// Reads a cell.
+    #[inline]
     pub fn decode(cell: &'a [u8]) -> Result<Self, RowError> {
         Self::parse(cell).ok_or_else(|| RowError::of(cell))
     }

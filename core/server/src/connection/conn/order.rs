@@ -1,7 +1,7 @@
 //! What a connection remembers to keep its pipelined commands in order.
 
 use pinion_cluster::waiter::SequenceNumber;
-use pinion_command::Label;
+use pinion_command::{Class, Label};
 use pinion_io::{Mono, planted};
 
 use super::{Connection, Phase};
@@ -20,6 +20,10 @@ pub enum Run {
     /// The command overlaps with no other.
     #[default]
     Alone,
+    /// The same, but only because its group throttles writes. Jobs would be no faster.
+    Throttled,
+    /// Direct reads, and writes in rounds. Each has its place in the order of this core's log when it begins.
+    Local,
     /// Plain commands with this name, in the relaxed mode. Each group keeps their order.
     Relaxed(Label),
     /// Reads in a replica read mode, which keeps the order per key.
@@ -52,8 +56,10 @@ pub struct Order {
     pub run: Run,
     /// Whether the next command has waited for the earlier ones.
     pub has_waited: bool,
-    /// This many further commands run as jobs, even if none of them needs to.
-    pub batch_credit: u8,
+    /// Whether the current window runs as jobs, even if none of its commands needs to.
+    pub is_batching: bool,
+    /// The last local command that may still fail for the size of its data. No write overlaps with it.
+    pub open_ended: Option<SequenceNumber>,
     pub failed: Failed,
     last_failure: Failure,
     /// When the failed pipeline ends, unless more of it arrives. `None` while nothing has followed the failure.
@@ -77,7 +83,7 @@ impl Order {
     /// Whether the current pipeline has waited, runs as jobs or has failed.
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.has_waited || self.batch_credit > 0 || self.failed != Failed::None
+        self.has_waited || self.is_batching || self.failed != Failed::None
     }
 
     /// Notes a command of `run` that follows a failure. Returns whether it must not write.
@@ -100,15 +106,13 @@ impl Order {
     /// Whether a command of `run` may overlap with the last one.
     #[inline]
     pub fn continues(&self, run: Run) -> bool {
-        run != Run::Alone && run == self.run
+        !matches!(run, Run::Alone | Run::Throttled) && run == self.run
     }
 }
 
 /// Whether a command may change keys.
 pub fn may_write(label: Label) -> bool {
-    label.spec().is_some_and(|spec| {
-        spec.has_flag("write") || matches!(spec.name, "exec" | "eval" | "evalsha" | "fcall")
-    })
+    label.spec().is_some_and(|spec| Class::of(spec).has(Class::WRITES))
 }
 
 /// Whether an error is one that Redis would not have returned, so that the client has not planned for it.
@@ -120,6 +124,18 @@ pub fn is_outage(error: &[u8]) -> bool {
 }
 
 impl Connection {
+    /// Whether all its outstanding commands have their places in the order of this core's log.
+    #[inline]
+    pub(crate) fn is_local(&self) -> bool {
+        self.fence.is_none() && (self.ring.is_empty() || self.order.run == Run::Local)
+    }
+
+    /// Whether a write may follow its outstanding commands in a round.
+    #[inline]
+    pub(crate) fn may_join_round(&self) -> bool {
+        self.is_local() && self.order.open_ended.is_none_or(|place| self.ring.label_of(place).is_none())
+    }
+
     /// Whether a write that follows `place` in the pipeline has begun.
     pub(crate) fn has_write_after(&self, place: SequenceNumber) -> bool {
         self.order.run != Run::Gateway && self.ring.labels_after(place).any(may_write)
@@ -146,7 +162,7 @@ impl Connection {
         let (is_drained, is_unread) = (self.input.is_empty() && !self.paused, self.may_be_deadlocked());
         let order = &mut self.order;
         if is_drained && self.ring.is_empty() {
-            (order.has_waited, order.batch_credit) = (false, 0);
+            (order.has_waited, order.is_batching) = (false, false);
         }
         if order.failed == Failed::None {
             return None;

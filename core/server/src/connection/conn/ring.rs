@@ -76,6 +76,7 @@ const PLACES_KEPT: usize = 64;
 const SKETCH_BYTES_KEPT: usize = 1 << 10;
 
 /// Writes a reply, of which nothing stays if it is muted. Answers whether it is an error.
+#[inline]
 fn write(muted: bool, into: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
     let at = into.len();
     encode(into);
@@ -149,6 +150,7 @@ impl ReplyRing {
     }
 
     /// Tells what the next place is counted for.
+    #[inline]
     pub fn begin(&mut self, label: Label) {
         self.label = label;
         self.sketches.truncate(self.sketches.len() - usize::from(std::mem::take(&mut self.next_sketch)));
@@ -160,6 +162,7 @@ impl ReplyRing {
     }
 
     /// Keeps the arguments of the next place until its reply leaves.
+    #[inline]
     pub fn sketch(&mut self, command: CommandId, request: &Request<'_>) {
         debug_assert_eq!(self.next_sketch, 0);
         let sketches = &mut self.sketches;
@@ -198,6 +201,7 @@ impl ReplyRing {
     }
 
     /// A place for the next command.
+    #[inline]
     pub fn take_place(&mut self, start_ticks: u64) -> SequenceNumber {
         let place = self.next_place();
         self.entries.push_back(Entry {
@@ -218,6 +222,7 @@ impl ReplyRing {
     ///
     /// # Panics
     /// When the place is not owed a reply: it was answered twice, or never taken.
+    #[inline]
     pub fn fill(
         &mut self,
         place: SequenceNumber,
@@ -249,9 +254,29 @@ impl ReplyRing {
         self.awaited_bytes -= expected;
         let failed = write(entry.muted, out, encode);
         let entry = Entry { flight, failed, ..entry };
-        self.hand_over(entry, &mut passed);
+        self.hand_over(entry.passed(), entry.sketch, &mut passed);
         self.release(out, passed);
         expected
+    }
+
+    /// Takes the next place and fills it at once.
+    #[inline]
+    pub fn fill_next(
+        &mut self,
+        (start_ticks, flight): (u64, u32),
+        out: &mut Vec<u8>,
+        encode: impl FnOnce(&mut Vec<u8>),
+        mut passed: impl FnMut(Passed, Sketch),
+    ) {
+        if !self.entries.is_empty() {
+            let place = self.take_place(start_ticks);
+            self.fill(place, flight, out, encode, passed);
+            return;
+        }
+        self.head = self.head.wrapping_add(1);
+        let failed = write(std::mem::take(&mut self.next_muted), out, encode);
+        let sketch = std::mem::take(&mut self.next_sketch);
+        self.hand_over(Passed { start_ticks, flight, label: self.label, failed }, sketch, &mut passed);
     }
 
     /// Makes a place that `flight` has filled wait again. Returns the length of the dropped reply.
@@ -287,7 +312,7 @@ impl ReplyRing {
             let entry = self.pop();
             out.extend_from_slice(&self.early[entry.at..][..entry.len]);
             self.early_live -= entry.len;
-            self.hand_over(entry, &mut passed);
+            self.hand_over(entry.passed(), entry.sketch, &mut passed);
         }
         if self.early_live == 0 {
             self.early.clear();
@@ -298,10 +323,11 @@ impl ReplyRing {
         }
     }
 
-    /// Tells of the oldest entry, which was taken out.
-    fn hand_over(&mut self, entry: Entry, passed: &mut impl FnMut(Passed, Sketch)) {
-        passed(entry.passed(), Sketch { at: self.sketches_left as u32, len: entry.sketch });
-        self.sketches_left += usize::from(entry.sketch);
+    /// Tells of the oldest reply, which has left.
+    #[inline]
+    fn hand_over(&mut self, reply: Passed, sketch_bytes: u16, passed: &mut impl FnMut(Passed, Sketch)) {
+        passed(reply, Sketch { at: self.sketches_left as u32, len: sketch_bytes });
+        self.sketches_left += usize::from(sketch_bytes);
     }
 
     fn pop(&mut self) -> Entry {

@@ -3,10 +3,8 @@
 //! The size of such a reply shows only after the write, when it is too late to refuse it. So a pipeline runs its takes
 //! in windows, and each window waits for the replies of the one before. Those replies set the size of the next.
 
-use std::sync::LazyLock;
-
 use pinion_cluster::waiter::SequenceNumber;
-use pinion_command::{Action, COUNT, CommandId, TABLE, TransactionAsk};
+use pinion_command::{Action, Class, CommandId, TransactionAsk};
 use pinion_state::Command;
 
 use super::{ReplyRing, UNSENT_BYTES_MAX};
@@ -19,15 +17,11 @@ const FULL_WINDOW: usize = 128;
 /// Whether a command is a take. A blocking command need not be one, because it always runs alone.
 #[inline]
 pub fn is_take(command: CommandId, action: &Action<'_>) -> bool {
-    static OPERATIONS: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
-        let others = ["lmove", "hgetdel", "hgetex", "xreadgroup", "xclaim", "xautoclaim"];
-        TABLE.each_ref().map(|spec| spec.name.contains("pop") || others.contains(&spec.name))
-    });
     match action {
         Action::Write(Command::GetDel { .. } | Command::GetEx { .. } | Command::Set { get: true, .. })
         | Action::Transaction(TransactionAsk::Exec)
         | Action::Script(_) => true,
-        Action::Operation(_) => OPERATIONS[command.index()],
+        Action::Operation(_) => command.has(Class::TAKES),
         _ => false,
     }
 }

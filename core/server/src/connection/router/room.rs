@@ -7,9 +7,7 @@
 //! - Reads of whole collections are expected to be as large as the connection's recent ones.
 //! - After a refusal, the connection's reads run one at a time for a while.
 
-use std::sync::LazyLock;
-
-use pinion_command::{COUNT, CommandId, TABLE};
+use pinion_command::{Class, CommandId};
 use pinion_runtime::ConnId;
 use pinion_runtime::budget::memory_budget::{Budgets, Urgency};
 
@@ -18,19 +16,6 @@ use crate::connection::Connections;
 use crate::connection::allowance::Allowance;
 use crate::connection::conn::{Conns, LONG_BYTES, UNSENT_BYTES_MAX};
 use crate::connection::gathering::Gatherings;
-
-/// Whether a command may return a whole collection, as HGETALL and LRANGE do.
-fn reads_collection(command: CommandId) -> bool {
-    static BY_COMMAND: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
-        TABLE.each_ref().map(|spec| {
-            let is_collection =
-                ["hash", "list", "set", "sorted-set", "geo", "stream", "json"].contains(&spec.group);
-            is_collection && spec.has_flag("readonly") && !spec.has_flag("fast")
-                || ["dump", "sort", "sort_ro"].contains(&spec.name)
-        })
-    });
-    BY_COMMAND[command.index()]
-}
 
 /// The bytes of a connection's replies that are unsent or incomplete.
 fn bytes_of(conns: &Conns, gatherings: &Gatherings, conn: ConnId) -> usize {
@@ -196,9 +181,8 @@ impl ReplyRouter {
     }
 
     /// Remembers the size of a nested reply, if it is a whole collection.
-    pub(super) fn note_nested(&mut self, waiter: Waiter, bytes: usize) {
-        if let Waiter::Conn { conn, command, .. } = waiter
-            && reads_collection(command)
+    pub(super) fn note_collection(&mut self, conn: ConnId, command: CommandId, bytes: usize) {
+        if command.has(Class::READS_COLLECTION)
             && let Some(connection) = self.conns.get_mut(conn)
         {
             connection.collection_bytes = Some(bytes.max(connection.collection_bytes.unwrap_or(0) / 2));
@@ -210,7 +194,7 @@ impl Connections {
     /// Whether an operation may start now. Until a connection has read a whole collection, such a
     /// read waits for the earlier replies.
     pub fn may_start_operation(&mut self, conn: ConnId, command: CommandId) -> bool {
-        if !reads_collection(command) {
+        if !command.has(Class::READS_COLLECTION) {
             return true;
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return true };

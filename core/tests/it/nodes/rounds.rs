@@ -1,0 +1,180 @@
+//! The order of pipelines within the log of one core: direct reads and rounds.
+
+mod chains;
+
+use pinion_protocol::resp::reply::Value;
+use pinion_state::{Key, SLOT_COUNT};
+
+use super::order::{pipeline, replies, send};
+use super::*;
+
+const GROUPS: u16 = 4;
+
+/// A standalone node with one core, the default sizes and no cache, and a client of it.
+fn one_core(seed: u64) -> (Cluster, ClusterClient) {
+    let mut options = NodeOptions::small(1, GROUPS.into(), seed);
+    (options.shard, options.rows) = Default::default();
+    options.cache_bytes = 0;
+    options.world.receive_bytes_max = 1 << 30;
+    options.world.network_micros_max = 0;
+    let mut cluster = Cluster::standalone(options);
+    serve(&mut cluster);
+    let client = cluster.connect(0, 0);
+    // The first reply tells the server how long the replies of this client are.
+    pipeline(&mut cluster, client, "PING");
+    (cluster, client)
+}
+
+fn serve(cluster: &mut Cluster) {
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    cluster.run_until(100, |_| false);
+}
+
+/// A key that begins with `name` and belongs to the group with this number.
+fn key_in(group: u16, name: &str) -> String {
+    let is_in = |key: &String| Key::new(key.as_bytes()).slot().0 / (SLOT_COUNT / GROUPS) == group;
+    (0..).map(|number| format!("{name}{number}")).find(is_in).expect("some key is")
+}
+
+/// The jobs and the flushes of the log so far.
+fn jobs_and_flushes(cluster: &Cluster) -> (u64, u64) {
+    let core = cluster.node(0).expect("it runs").machines().next().expect("it has a core");
+    (core.counted().transactions, core.owner().log().metrics().flushes)
+}
+
+fn text(value: &str) -> Value {
+    Value::Bulk(Some(value.into()))
+}
+
+/// T15
+#[test]
+fn a_mixed_pipeline_needs_no_jobs_and_few_flushes() {
+    let (mut cluster, client) = one_core(seed(720));
+    pipeline(&mut cluster, client, "SET page p; HSET hash f v");
+    let step =
+        |n| format!("SET s{n} {n}; GET page; HINCRBY h{n} f 2; HGET hash f; RPUSH l{n} x; EXISTS page none");
+    let before = jobs_and_flushes(&cluster);
+    let found = pipeline(&mut cluster, client, &Vec::from_iter((0..100).map(step)).join("; "));
+    let expected =
+        [Value::Simple("OK".into()), text("p"), Value::Int(2), text("v"), Value::Int(1), Value::Int(1)];
+    assert!(found.chunks(6).all(|step| step == expected), "{found:?}");
+    let after = jobs_and_flushes(&cluster);
+    assert_eq!(after.0, before.0, "the pipeline ran as jobs");
+    assert!(after.1 - before.1 <= 4, "{} flushes", after.1 - before.1);
+}
+
+/// T15
+#[test]
+fn a_read_sees_the_earlier_writes_of_its_pipeline_and_no_later_ones() {
+    let (mut cluster, client) = one_core(seed(721));
+    let found =
+        pipeline(&mut cluster, client, "GET k; INCR k; GET k; MGET k k; INCR k; GET k; DEL k; EXISTS k");
+    let both = Value::Array(vec![text("1"), text("1")]);
+    let [zero, one, two] = [0, 1, 2].map(Value::Int);
+    assert_eq!(found, [Value::Bulk(None), one.clone(), text("1"), both, two, text("2"), one, zero]);
+}
+
+/// T15: the group of `data` waits for the disk, while that of `flag` applies the later write at once.
+#[test]
+fn a_cold_write_does_not_hide_behind_a_later_one() {
+    let [data, flag] = [key_in(0, "data"), key_in(3, "flag")];
+    for read in [format!("GET {data}"), format!("MGET {data} {flag}"), "KEYS new*".to_owned()] {
+        let (mut cluster, client) = one_core(seed(722));
+        let (cold, new) = (key_in(0, "cold"), key_in(0, "new"));
+        pipeline(&mut cluster, client, &format!("SET {cold} {}; PINION FLUSH", "x".repeat(3_000)));
+        cluster.run_until(1_000, |_| false);
+        let [writer, reader] = [(); 2].map(|()| cluster.connect(0, 0));
+        pipeline(&mut cluster, writer, &format!("SET {data} old; SET {flag} 0"));
+        super::leadership::slow_disk(&mut cluster, 0, 20);
+        send(&mut cluster, writer, &format!("APPEND {cold} y; SET {data} new; SET {new} 1; SET {flag} 1"));
+        while pipeline(&mut cluster, reader, &format!("GET {flag}")) != [text("1")] {
+            cluster.run_until(1, |_| false);
+        }
+        assert_eq!(cluster.take_received(writer), Some(Vec::new()), "the first write was not cold");
+        let found = format!("{:?}", pipeline(&mut cluster, reader, &read));
+        let expected = format!("{:?}", text(if read.starts_with("KEYS") { &new } else { "new" }));
+        assert!(found.contains(&expected), "{read}: {found}");
+        replies(&mut cluster, writer, 4);
+    }
+}
+
+/// T15: the pipeline writes the last group first, and the log takes the groups in their order.
+#[test]
+fn a_crash_keeps_all_writes_of_a_round_or_none() {
+    let keys = [3, 2, 1, 0].map(|group| key_in(group, "k"));
+    let mut outcomes = std::collections::BTreeSet::new();
+    for steps in 0..8 {
+        let (mut cluster, client) = one_core(seed(723));
+        send(&mut cluster, client, &keys.each_ref().map(|key| format!("SET {key} 1")).join("; "));
+        (0..steps).for_each(|_| _ = cluster.step());
+        cluster.crash(0, Pattern::Nothing);
+        cluster.restart(0);
+        serve(&mut cluster);
+        let client = cluster.connect(0, 0);
+        let found = pipeline(&mut cluster, client, &format!("EXISTS {}", keys.join(" ")));
+        outcomes.insert(format!("{found:?}"));
+    }
+    assert_eq!(outcomes, [0, 4].map(|count| format!("{:?}", [Value::Int(count)])).into());
+}
+
+/// T15: the reply of the GETDEL exceeds the limit, so the value must survive the DEL after it.
+#[test]
+fn no_write_follows_a_command_that_may_exceed_a_limit() {
+    let (mut cluster, client) = one_core(seed(724));
+    pipeline(&mut cluster, client, &format!("SETRANGE long {} x", 65 << 20));
+    let found = pipeline(&mut cluster, client, "SET first 1; GETDEL long; DEL long");
+    let is_error = |reply: &Value, code: &str| matches!(reply, Value::Error(text) if text.starts_with(code));
+    assert!(is_error(&found[1], "TOOLONG") && is_error(&found[2], "TRYAGAIN"), "{found:?}");
+    assert_eq!(pipeline(&mut cluster, client, "EXISTS first long"), [Value::Int(2)]);
+}
+
+/// T15: each field changes another piece of the string, and each piece repeats the key.
+#[test]
+fn no_write_follows_a_bitfield_that_exceeds_a_limit() {
+    let (mut cluster, client) = one_core(seed(726));
+    let fields = String::from_iter((0..60_000).map(|field| format!(" SET u8 #{} 1", field * 8_192)));
+    let found =
+        pipeline(&mut cluster, client, &format!("BITFIELD {}{fields}; SET after 1", "k".repeat(1_000)));
+    assert!(found.iter().all(|reply| matches!(reply, Value::Error(_))), "{:?}", found[1]);
+}
+
+#[test]
+fn pipelines_that_exceed_the_budget_for_proposals_wait() {
+    let (mut cluster, _) = one_core(seed(727));
+    let bytes = cluster.node_mut(0).expect("it runs").machine_mut(0).owner().proposal_room_bytes() / 200;
+    super::leadership::slow_disk(&mut cluster, 0, 50);
+    let clients = Vec::from_iter((0..20).map(|_| cluster.connect(0, 0)));
+    for (number, &client) in clients.iter().enumerate() {
+        let sets = (0..20).map(|key| format!("SET {number}:{key} {}", "v".repeat(bytes)));
+        send(&mut cluster, client, &Vec::from_iter(sets).join("; "));
+    }
+    for client in clients {
+        assert_eq!(replies(&mut cluster, client, 20), vec![Value::Simple("OK".into()); 20]);
+    }
+}
+
+#[test]
+fn a_pipeline_that_reads_its_own_writes_takes_few_flushes() {
+    let (mut cluster, client) = one_core(seed(728));
+    let before = jobs_and_flushes(&cluster).1;
+    let found = pipeline(&mut cluster, client, &["INCR k; GET k"; 50].join("; "));
+    assert_eq!(found[99], text("50"));
+    let flushes = jobs_and_flushes(&cluster).1 - before;
+    assert!(flushes < 10, "{flushes} flushes");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn bugs_in_the_order_of_one_log_are_caught() {
+    for (bug, test) in [
+        ("read-misses-open-round", "a_read_sees_the_earlier_writes_of_its_pipeline_and_no_later_ones"),
+        ("read-misses-durable-write", "a_cold_write_does_not_hide_behind_a_later_one"),
+        ("round-spans-flushes", "a_crash_keeps_all_writes_of_a_round_or_none"),
+        ("failed-write-ignored", "no_write_follows_a_command_that_may_exceed_a_limit"),
+        ("read-misses-open-round", "chains::pipelines_keep_their_order_on_a_standalone_node"),
+        ("read-misses-durable-write", "chains::pipelines_keep_their_order_on_a_standalone_node"),
+    ] {
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::rounds::{test}")]);
+    }
+}
