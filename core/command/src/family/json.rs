@@ -13,6 +13,7 @@ use pinion_state::operation::json::{
 };
 
 use crate::action::Action;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, integer, is, key, key_at};
 use crate::table::{EMPTY, Keys, Spec};
@@ -124,7 +125,13 @@ pub(super) const ROWS: &[Spec] = &[
         parse: |request| insert(request, Some(integer(request.arg(3))?)),
         ..WRITE
     },
-    Spec { name: "json.arrpop", summary: "Takes one element out of each array", parse: arrpop, ..REMOVE },
+    Spec {
+        name: "json.arrpop",
+        class: Class::TAKES,
+        summary: "Takes one element out of each array",
+        parse: arrpop,
+        ..REMOVE
+    },
     Spec {
         name: "json.arrtrim",
         arity: 5,
