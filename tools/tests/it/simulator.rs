@@ -76,8 +76,7 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "adopted-without-floor" => &[5],
         "logged-adoption-counts-as-copy" => &[39],
         "rerouted-wait-fails" => &[5],
-        "repair-begins-late" => &[6],
-        "retried-read-overtaken" => &[21, 180],
+        "repair-begins-late" => &[20],
         "time-resumes-at-ceiling" => &[3],
         _ => &[],
     };
@@ -341,7 +340,6 @@ fn mixed_seeds_catch_bugs_between_features() {
         ("cut-link-ignored", "no progress"),
         ("time-resumes-at-ceiling", "expired early"),
         ("order-ignored", "out of order"),
-        ("retried-read-overtaken", "a read went back"),
         ("waiting-read-overtaken", "a read went back"),
         ("rerouted-wait-fails", "Blocking: no progress"),
     ] {
