@@ -1,7 +1,7 @@
 //! Client connections: input, the order of replies, backpressure and timeouts.
 //!
 //! [`Connections`] holds the state of all clients of one core. It calls a [`intake::Server`] for each
-//! parsed command, and borrows the exchange only through a [`Sender`].
+//! window of commands, and borrows the exchange only through a [`Sender`].
 //!
 //! | module | job |
 //! |---|---|

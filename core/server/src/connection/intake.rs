@@ -22,6 +22,8 @@ use super::portion::{LONG_REPLY_BYTES_MAX, Made, Portion};
 const BACKLOG_SLACK: usize = 64;
 /// Room for incomplete input that a connection keeps while it has none.
 const INPUT_BYTES_KEPT: usize = 1 << 10;
+/// The arena is freed after it has parsed a longer input.
+const ARENA_INPUT_BYTES_MAX: usize = 32 << 10;
 /// The line for long replies is stuck once it has stood still for this many milliseconds.
 const LONG_LINE_WAIT_MS: u64 = 250;
 
@@ -204,7 +206,8 @@ fn take_in_held(server: &mut impl Server, conn: ConnId) {
 fn parse(server: &mut impl Server, conn: ConnId, bytes: &[u8]) -> usize {
     let mut arena = server.connections().intake.arena.take().unwrap_or_default();
     let consumed = parse_with(server, conn, bytes, &mut arena);
-    server.connections().intake.arena = Some(arena);
+    // Each of its slots would keep the room of its longest request, up to 8 MiB.
+    server.connections().intake.arena = (bytes.len() <= ARENA_INPUT_BYTES_MAX).then_some(arena);
     consumed
 }
 
