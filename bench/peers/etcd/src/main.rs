@@ -12,9 +12,9 @@ use clap::{Parser, ValueEnum};
 use hdrhistogram::Histogram;
 use prost::Message;
 use tonic::client::Grpc;
-use tonic::codec::ProstCodec;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
+use tonic_prost::ProstCodec;
 
 #[derive(Parser)]
 #[command(about = "Loads a cluster of etcd, one request under way for each client")]
