@@ -152,6 +152,19 @@ install_debian() {
   apt-get install -y -q --no-install-recommends "$@"
 }
 
+# need_toolchains PROGRAM...: ends the stage if a program is missing or too old. Debian's packages are too old.
+need_toolchains() {
+  local -A minimum=([python3]=3.15 [node]=26 [go]=1.27 [javac]=25 [mvn]=3.10)
+  local program flag found
+  for program in "$@"; do
+    flag=--version
+    if [[ $program == go ]]; then flag=version; fi
+    found=$("$program" "$flag" 2>/dev/null | grep -oE '[0-9]+(\.[0-9]+)+|[0-9]+$' | sed -n 1p) || true
+    printf '%s\n' "${minimum[$program]}" "$found" | sort --version-sort --check=quiet ||
+      not_run "needs $program ${minimum[$program]} or newer, but the PATH has ${found:-none}"
+  done
+}
+
 check_format() {
   cargo fmt --all --check
 }
