@@ -132,7 +132,7 @@ class Nodes:
 
         wait_for("a flush", lambda: all(map(is_flushed, clients)))
 
-    def copy(self) -> "Nodes":
+    def copy(self) -> Nodes:
         """Copies the files of killed or suspended nodes, in place of the previous copy."""
         target = self.root.with_name("copy")
         subprocess.run(["rm", "-rf", target], check=True)
