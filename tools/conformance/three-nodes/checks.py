@@ -29,7 +29,6 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 DRIVERS = {
     "redis-py-5": ["env", "PYTHONPATH=redis-py-5", sys.executable, "driver.py"],
@@ -61,8 +60,6 @@ WAIT_SECONDS = 90
 # before its node starts.
 PORTS = iter(random.sample(range(10000, 20000), 10000))
 
-T = TypeVar("T")
-
 
 class Failure(Exception):
     """A check has failed."""
@@ -73,7 +70,7 @@ def expect(what: str, found: object, wanted: object) -> None:
         raise Failure(f"{what}: expected {wanted!r}, found {found!r}")
 
 
-def eventually(check: Callable[[], T], seconds: int = WAIT_SECONDS) -> T:
+def eventually[T](check: Callable[[], T], seconds: int = WAIT_SECONDS) -> T:
     """Repeats `check` until it raises no Failure."""
     end = time.monotonic() + seconds
     while True:

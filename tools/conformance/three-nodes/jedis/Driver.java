@@ -9,8 +9,9 @@ import redis.clients.jedis.ClusterCommandObjects;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
-import redis.clients.jedis.JedisCluster;
 import redis.clients.jedis.Protocol;
+import redis.clients.jedis.RedisClusterClient;
+import redis.clients.jedis.RedisProtocol;
 import redis.clients.jedis.exceptions.JedisException;
 import redis.clients.jedis.providers.ClusterConnectionProvider;
 
@@ -18,7 +19,7 @@ import redis.clients.jedis.providers.ClusterConnectionProvider;
 final class Driver {
     private final boolean readsReplicas;
     private final ClusterConnectionProvider nodes;
-    private final JedisCluster client;
+    private final RedisClusterClient client;
 
     private Driver(String[] arguments) {
         readsReplicas = arguments.length > 2;
@@ -26,12 +27,13 @@ final class Driver {
         if (readsReplicas) {
             config.readOnlyForRedisClusterReplicas();
         }
-        var seed = new HostAndPort(arguments[0], Integer.parseInt(arguments[1]));
-        nodes = new ClusterConnectionProvider(Set.of(seed), config.build());
-        client = new JedisCluster(nodes, JedisCluster.DEFAULT_MAX_ATTEMPTS, Duration.ofSeconds(3));
+        var seeds = Set.of(new HostAndPort(arguments[0], Integer.parseInt(arguments[1])));
+        nodes = new ClusterConnectionProvider(seeds, config.build());
+        client = RedisClusterClient.builder().nodes(seeds).connectionProvider(nodes)
+            .maxTotalRetriesDuration(Duration.ofSeconds(3)).build();
     }
 
-    /** Jedis has no DBSIZE for a cluster, and its `scanIteration` visits replicas too, also with Redis. */
+    /** The `scanIteration` of Jedis visits replicas too, also with Redis. */
     private <T> List<T> onPrimaries(Function<Jedis, T> action) {
         nodes.renewSlotCache();
         var primaries = IntStream.range(0, Protocol.CLUSTER_HASHSLOTS).mapToObj(nodes::getNode).distinct();
@@ -54,7 +56,8 @@ final class Driver {
     }
 
     private String get(String key) {
-        return readsReplicas ? client.executeCommandToReplica(new ClusterCommandObjects().get(key)) : client.get(key);
+        var command = new ClusterCommandObjects(RedisProtocol.RESP3).get(key);
+        return readsReplicas ? client.executeCommandToReplica(command) : client.get(key);
     }
 
     private Object run(String[] words) {
