@@ -55,7 +55,7 @@ struct Record {
 
 /// The value after `name` in a list of names and values.
 fn field<'a>(list: &'a Value, name: &str) -> Option<&'a Value> {
-    list.list()?.chunks_exact(2).find(|pair| pair[0].text() == Some(name)).map(|pair| &pair[1])
+    list.list()?.as_chunks::<2>().0.iter().find(|pair| pair[0].text() == Some(name)).map(|pair| &pair[1])
 }
 
 impl Record {

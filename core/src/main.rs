@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use pinion_config::{ConfigError, Given};
+use pinion_features as _;
 use pinion_metrics::logging::NODE;
 use pinion_runtime::text_file::read_settings;
 

@@ -3,7 +3,7 @@
 #   docker build -f tools/packaging/Dockerfile -t pinion:0.4.0 .
 #
 # docs/operating/containers.md explains how to run it.
-FROM rust:1.95-trixie AS build
+FROM rust:1.100-trixie AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --workspace --bin pinion --bin pinionctl

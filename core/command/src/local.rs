@@ -264,8 +264,8 @@ fn config_get<'a>(
 /// `requirepass` is no setting but a password, and goes as it came: it may be any bytes, and is hashed at once.
 fn config_set(request: &Request<'_>, server: &impl Server) -> Result<(), String> {
     let words: Vec<&[u8]> = request.args(2).collect();
-    let (passwords, settings): (Vec<_>, Vec<_>) =
-        words.chunks_exact(2).partition(|pair| pair[0].eq_ignore_ascii_case(b"requirepass"));
+    let (passwords, settings): (Vec<&[_; 2]>, Vec<_>) =
+        words.as_chunks::<2>().0.iter().partition(|pair| pair[0].eq_ignore_ascii_case(b"requirepass"));
     if passwords.len() > 1 {
         let asked = String::from_utf8_lossy(passwords[1][0]);
         return Err(format!(

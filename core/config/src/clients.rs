@@ -159,7 +159,7 @@ impl OutputLimits {
             return Err("Wrong number of arguments in buffer limit configuration.".to_owned());
         }
         let mut limits = *self;
-        for four in words.chunks_exact(4) {
+        for four in words.as_chunks::<4>().0 {
             let asked = if four[0].eq_ignore_ascii_case("replica") { "slave" } else { four[0] };
             let class = CLASSES.iter().position(|class| class.eq_ignore_ascii_case(asked));
             let class = class.ok_or("Invalid client class specified in buffer limit configuration.")?;

@@ -41,6 +41,10 @@ pub mod store;
 #[cfg(any(feature = "dynamodb", feature = "s3"))]
 mod tags;
 
+// Only the example `generate` uses these, and Cargo has no optional development dependencies.
+#[cfg(feature = "generate")]
+use {prost_build as _, protox as _};
+
 pub use service::{Server, Service};
 pub use store::{Host, Store};
 

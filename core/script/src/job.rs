@@ -50,7 +50,7 @@ struct ScriptJob {
     /// An EXEC without steps, which checks the watched keys.
     watches: Option<OperationBuf>,
     /// Each step with what it will look up.
-    steps: SmallVec<[(BlockCommand, Option<Wanted>); 1]>,
+    steps: SmallVec<(BlockCommand, Option<Wanted>), 1>,
     ticket: Cell<Ticket>,
     /// Whether it may change the epoch of the registry.
     is_writer: bool,

@@ -29,7 +29,7 @@ pub(crate) fn encode(record: &[u8], number: u32, origin: Origin, offset: u64, ou
     let len = u32::try_from(record.len()).expect("edits are far below 4 GiB").to_le_bytes();
     let payload = [&len, record].concat();
     let mut parts = payload.chunks(PAYLOAD_BYTES);
-    for (index, sector) in out.chunks_exact_mut(SECTOR_BYTES).enumerate() {
+    for (index, sector) in out.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().enumerate() {
         let part = parts.next().unwrap_or_default();
         sector[..part.len()].copy_from_slice(part);
         sector[part.len()..PAYLOAD_BYTES].fill(0);
@@ -59,7 +59,7 @@ enum Sector {
 /// Reads the records of `bytes`, a whole file.
 pub(crate) fn decode(bytes: &[u8], file: &str, origin: Origin) -> Result<Records, Corruption> {
     let mut sectors = Vec::with_capacity(bytes.len() / SECTOR_BYTES);
-    for (index, sector) in bytes.chunks_exact(SECTOR_BYTES).enumerate() {
+    for (index, sector) in bytes.as_chunks::<SECTOR_BYTES>().0.iter().enumerate() {
         sectors.push(classify(sector, file, origin, (index * SECTOR_BYTES) as u64)?);
     }
     let mut found = Records { records: Vec::new(), end: 0, torn: false };
@@ -111,7 +111,7 @@ fn whole(bytes: &[u8], sectors: &[Sector], at: usize, number: u32) -> Option<Vec
     if own.iter().any(|&sector| sector != Sector::Record(number)) {
         return None;
     }
-    let sectors = bytes[first..].chunks_exact(SECTOR_BYTES).take(count);
+    let sectors = bytes[first..].as_chunks::<SECTOR_BYTES>().0.iter().take(count);
     let payload = sectors.flat_map(|sector| &sector[..PAYLOAD_BYTES]);
     Some(payload.skip(LENGTH_BYTES).take(len).copied().collect())
 }

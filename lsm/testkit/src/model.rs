@@ -91,7 +91,7 @@ impl Model {
     /// What a reader at `at` finds under a key.
     pub fn get(&self, key: &[u8], at: Timestamp) -> Option<(Timestamp, &[u8])> {
         let (version, value) = self.rows.get(key)?.range(..=at).next_back()?;
-        Some((*version, value.as_deref()?)).filter(|_| !self.is_dead(key, *version, at))
+        (!self.is_dead(key, *version, at)).then_some((*version, value.as_deref()?))
     }
 
     /// The rows of a range that are visible at `at`, in order.

@@ -32,7 +32,7 @@ pub struct DirectRead<'a> {
 }
 
 /// The prepared reads of a window.
-pub type Window<'a> = SmallVec<[DirectRead<'a>; PREFETCH_COMMANDS]>;
+pub type Window<'a> = SmallVec<DirectRead<'a>, PREFETCH_COMMANDS>;
 
 impl Groups {
     /// Begins a window. `follows_writes` says whether its connection has writes that are not answered.
@@ -129,7 +129,7 @@ impl Groups {
         database: u8,
         each: &mut dyn FnMut(Option<Row<'_>>) -> Option<()>,
     ) -> Option<()> {
-        let mut places = SmallVec::<[usize; 16]>::with_capacity(keys.len());
+        let mut places = SmallVec::<usize, 16>::with_capacity(keys.len());
         let (mut earliest_ms, mut latest_ms) = (u64::MAX, 0);
         for (key, &(group, epoch)) in keys.iter().zip(groups) {
             let (at, visit) = self.visit(group, epoch)?;
@@ -137,7 +137,7 @@ impl Groups {
             let is_readable = !visit.checks_keys() || self.members[at].group.is_readable(&visit, key);
             places.push(is_readable.then_some(at)?);
         }
-        let machines: SmallVec<[&Apply; 16]> =
+        let machines: SmallVec<&Apply, 16> =
             places.iter().map(|&at| &self.members[at].group.machine.apply).collect();
         Apply::read_together(keys, &machines, database, earliest_ms..=latest_ms, each)?;
         drop(machines);

@@ -206,7 +206,7 @@ impl Jobs {
     }
 
     fn locate(group: &Group, env: &Env, job: u64) -> Option<Progress> {
-        let goal = Some(group.configuration.goal()).filter(|_| !env.is_changing(group))?;
+        let goal = (!env.is_changing(group)).then(|| group.configuration.goal())?;
         let nodes = goal.voters.iter().map(|voter| voter.node().0).collect();
         let members_version = env.members_of(&group.configuration)?.version;
         Some(Progress::Located { job, voters: Voters { nodes, is_pinned: goal.is_pinned }, members_version })

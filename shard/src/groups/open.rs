@@ -571,7 +571,7 @@ fn is_beyond_log(flush_point: &FlushPoint, found: &RecoveredGroup) -> bool {
     let last = flush_point.index.0.checked_sub(found.first.0).and_then(|at| usize::try_from(at).ok());
     let term = match last {
         Some(at) => found.entries.get(at).map(|entry| entry.term),
-        None => Some(found.prev_term).filter(|_| flush_point.index.next() == found.first),
+        None => (flush_point.index.next() == found.first).then_some(found.prev_term),
     };
     is_copied && found.lost.is_none() && term != Some(flush_point.term)
 }

@@ -73,7 +73,7 @@ impl Groups {
     /// Logs all batches of a round, or else refuses all. The caller has checked the [admission](Self::admission) of each
     /// group and key, and has passed no lock request or other batch to this core since.
     pub fn append_round(&mut self, batches: &mut Vec<(GroupId, BatchBuf)>, out: &mut dyn Replies) {
-        let mut places: SmallVec<[usize; 16]> = SmallVec::new();
+        let mut places: SmallVec<usize, 16> = SmallVec::new();
         let mut commands = 0;
         let mut bytes = 0;
         for (group, batch) in batches.iter() {

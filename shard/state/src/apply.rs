@@ -732,7 +732,7 @@ impl Apply {
 }
 
 /// Commands that are prefetched together. The unused slots cost nothing, which matters for short entries.
-type Window<'d> = SmallVec<[Opened<'d>; PREFETCH_COMMANDS]>;
+type Window<'d> = SmallVec<Opened<'d>, PREFETCH_COMMANDS>;
 
 /// A command that is about to be executed.
 struct Opened<'d> {

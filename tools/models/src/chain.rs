@@ -66,7 +66,7 @@ enum Phase {
     Ended,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
     Lock { session: usize, key: usize },
     Inherit { session: usize },

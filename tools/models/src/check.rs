@@ -15,7 +15,7 @@ pub const CAN_FINISH: &str = "can finish";
 /// A protocol within fixed bounds.
 pub trait Protocol: Sized + Send + Sync + 'static {
     type State: Clone + Debug + Eq + Hash + Send + Sync;
-    type Action: Copy + Debug;
+    type Action: Copy + Debug + PartialEq;
 
     fn initial(&self) -> Self::State;
 
@@ -74,6 +74,7 @@ impl Hasher for Bytes {
 }
 
 /// A state with its fingerprint.
+#[derive(Clone, PartialEq)]
 pub struct Hashed<S>(pub S, pub u64);
 
 impl<S: Hash> Hashed<S> {

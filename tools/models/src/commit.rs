@@ -140,14 +140,14 @@ const REQUESTS: [Request; 13] = {
     ]
 };
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 struct Message {
     request: Request,
     attempt: usize,
     group: usize,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
     Begin { attempt: usize },
     TimeOut { attempt: usize },

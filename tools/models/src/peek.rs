@@ -50,7 +50,7 @@ struct State {
     found: Set,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
     Commit(Set),
     Apply(usize),

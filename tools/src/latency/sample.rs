@@ -92,7 +92,7 @@ impl Sample {
 fn core(value: &Value) -> Option<CoreSample> {
     let Value::Array(fields) = value else { return None };
     let mut sample = CoreSample::default();
-    for pair in fields.chunks_exact(2) {
+    for pair in fields.as_chunks::<2>().0 {
         match (pair[0].text()?.as_str(), &pair[1]) {
             ("core", value) => sample.core = value.number()?,
             ("moment_ns", value) => sample.moment = value.number()?,
@@ -123,7 +123,7 @@ fn series(value: &Value) -> Option<(String, Durations)> {
         max: max.number()?,
         buckets: BTreeMap::new(),
     };
-    for pair in buckets.chunks_exact(2) {
+    for pair in buckets.as_chunks::<2>().0 {
         // Values next to one another may be the same in nanoseconds.
         *durations.buckets.entry(pair[0].number()?).or_default() += pair[1].number()?;
     }

@@ -28,7 +28,12 @@ pub fn run(client: &mut Client, count: u32) -> Result<String, String> {
 fn slow_request(record: &Value) -> Option<String> {
     let Value::Array(fields) = record else { return None };
     let field = |name: &str| {
-        fields.chunks_exact(2).find(|pair| pair[0].text().as_deref() == Some(name)).map(|pair| &pair[1])
+        fields
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .find(|pair| pair[0].text().as_deref() == Some(name))
+            .map(|pair| &pair[1])
     };
     let micros = |nanos: i64| nanos as f64 / 1e3;
     let (Value::Array(stages), Value::Array(arguments), Value::Int(core)) =
@@ -37,7 +42,7 @@ fn slow_request(record: &Value) -> Option<String> {
         return None;
     };
     let mut durations = Vec::new();
-    for pair in stages.chunks_exact(2) {
+    for pair in stages.as_chunks::<2>().0 {
         let Value::Int(nanos) = pair[1] else { return None };
         durations.push((pair[0].text()?, nanos));
     }

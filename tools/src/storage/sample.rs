@@ -68,7 +68,7 @@ impl Sample {
 fn core(value: &Value) -> Option<CoreStorage> {
     let Value::Array(fields) = value else { return None };
     let mut core = CoreStorage::default();
-    for pair in fields.chunks_exact(2) {
+    for pair in fields.as_chunks::<2>().0 {
         match (pair[0].text()?, &pair[1]) {
             (name, Value::Int(number)) => drop(core.figures.insert(name, u64::try_from(*number).ok()?)),
             (name, Value::Array(rows)) => match &name[..] {

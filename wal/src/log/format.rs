@@ -101,11 +101,11 @@ impl BlockHeader {
 pub(super) fn seal_block(block: &mut [u8; BLOCK_BYTES], header: &BlockHeader) {
     header.encode(&mut block[..BLOCK_HEADER_BYTES]);
     let tag = crc32c::crc32c(&block[..IDENTITY_BYTES]);
-    for sector in block.chunks_exact_mut(SECTOR_BYTES) {
+    for sector in block.as_chunks_mut::<SECTOR_BYTES>().0 {
         sector[504..SUMMED_BYTES].copy_from_slice(&tag.to_le_bytes());
     }
     let sums = sector_sums(block);
-    for (sector, sum) in block.chunks_exact_mut(SECTOR_BYTES).zip(sums) {
+    for (sector, sum) in block.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().zip(sums) {
         sector[SUMMED_BYTES..].copy_from_slice(&sum.to_le_bytes());
     }
 }
@@ -137,7 +137,7 @@ pub(super) fn inspect(block: &[u8; BLOCK_BYTES]) -> Block {
     let mut tags = [None; SECTORS];
     let mut damage = None;
     let sums = sector_sums(block);
-    for (number, sector) in block.chunks_exact(SECTOR_BYTES).enumerate() {
+    for (number, sector) in block.as_chunks::<SECTOR_BYTES>().0.iter().enumerate() {
         let found = sums[number];
         let expected = u32_at(sector, SUMMED_BYTES);
         if found == expected {

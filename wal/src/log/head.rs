@@ -136,7 +136,7 @@ impl Head {
         let Some((lives, keys)) = parts.filter(|(_, keys)| has_keys(keys)) else {
             return Err(damage(12, (rest.len() / LIFE_BYTES) as u32, u32_at(from, 12)));
         };
-        let ids = keys.chunks_exact(4).map(|id| Some(KeyId(u32_at(id, 0))).filter(|id| id.0 != 0));
+        let ids = keys.as_chunks::<4>().0.iter().map(|id| Some(KeyId(u32_at(id, 0))).filter(|id| id.0 != 0));
         let keys = if keys.is_empty() { KeySet::default() } else { KeySet(ids.collect_tree()) };
         let found = LogId(u32_at(from, 8));
         if found != log {
@@ -152,7 +152,7 @@ impl Head {
             }),
             other => return Err(damage(40, 1, other)),
         };
-        let lives = lives.chunks_exact(LIFE_BYTES).map(|life| Life {
+        let lives = lives.as_chunks::<LIFE_BYTES>().0.iter().map(|life| Life {
             incarnation: Incarnation(u64_at(life, 0)),
             start: BlockNumber(u64_at(life, 8)),
             end: BlockNumber(u64_at(life, 16)),

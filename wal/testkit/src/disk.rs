@@ -318,7 +318,7 @@ impl SimDisk {
                 if self.admit(node, offset + len as u64).is_err() {
                     return;
                 }
-                for (index, block) in buf[..len].chunks_exact(BLOCK_BYTES).enumerate() {
+                for (index, block) in buf[..len].as_chunks::<BLOCK_BYTES>().0.iter().enumerate() {
                     let at = offset + (index * BLOCK_BYTES) as u64;
                     if self.rng.bool() {
                         let durable = self.rng.bool();

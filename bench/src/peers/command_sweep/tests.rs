@@ -203,11 +203,11 @@ fn check_all(side: &Side) -> Vec<&'static str> {
 #[test]
 #[ignore = "long: it sends every workload to a server"]
 fn every_workload_does_work_on_pinion_and_keeps_the_size() {
-    // The test binary is in `deps`, below the programs.
-    let pinion = std::env::current_exe().unwrap().parent().unwrap().with_file_name("pinion");
-    if !pinion.exists() {
+    // The test binary is in a directory below the programs.
+    let this = std::env::current_exe().unwrap();
+    let Some(pinion) = this.ancestors().map(|dir| dir.join("pinion")).find(|path| path.is_file()) else {
         return pinion_testkit::skip::not_run("pinion is not built. Run `cargo test --workspace`");
-    }
+    };
     let flags = "--port {port} --data-dir {dir}/data --memory 256MiB --groups 4";
     let skipped = check_all(&side(&format!("{} {flags}", quoted(&pinion))));
     assert!(skipped.is_empty(), "{skipped:?}");

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use rand_chacha::ChaCha20Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 /// Bits of a password, at most.
 const BITS_MAX: i64 = 4_096;

@@ -95,7 +95,7 @@ impl Blobs {
     }
 
     pub(super) async fn probe_members(&self) {
-        for round in self.store.random_below(1 << 16) as usize.. {
+        for round in self.store.random_below(1 << 16) as usize..usize::MAX {
             let pause_ms = self.cluster.dead_after_ms().unwrap_or(u64::MAX) / 4;
             self.store.sleep(pause_ms.clamp(POLL_MS, PAUSE_MS_MAX)).await;
             let roster = self.roster();

@@ -73,7 +73,7 @@ impl Ordered {
     /// Splits and merges routes, for ever. It runs on every node at the same time.
     pub async fn maintain(&self) {
         let mut cursor = Vec::new();
-        for tick in 1_u64.. {
+        for tick in 1..u64::MAX {
             self.store.sleep(TICK_MS).await;
             let due = std::mem::take(&mut self.usage.borrow_mut().due);
             for (start, samples) in due {

@@ -41,7 +41,8 @@ fn move_parameters_to_headers(request: &mut Request) -> Result<()> {
     for (name, value) in
         request.query.extract_if(.., |name, _| name.to_ascii_lowercase().starts_with("x-amz-"))
     {
-        let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) else {
+        let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
+        else {
             return Err(Code::InvalidArgument.with("An x-amz- parameter is not valid as a header"));
         };
         request.head.headers.insert(name, value);

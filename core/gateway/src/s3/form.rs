@@ -37,7 +37,7 @@ impl Success {
         if let Some(url) = url.filter(|url| !url.is_empty()) {
             let is_web = url.starts_with("http://") || url.starts_with("https://");
             Code::InvalidArgument.unless(
-                is_web && HeaderValue::try_from(url).is_ok(),
+                is_web && HeaderValue::from_bytes(url.as_bytes()).is_ok(),
                 "success_action_redirect must be an http or https URL",
             )?;
             return Ok(Self::Redirect(url.clone()));
@@ -88,7 +88,9 @@ fn headers_of(fields: &Fields) -> Result<HeaderMap> {
             name if name == "content-md5" || STORED_HEADERS.contains(&name) => (name, value.clone()),
             _ => continue,
         };
-        let (Ok(header), Ok(value)) = (HeaderName::try_from(header), HeaderValue::try_from(value)) else {
+        let (Ok(header), Ok(value)) =
+            (HeaderName::try_from(header), HeaderValue::from_bytes(value.as_bytes()))
+        else {
             return Err(Code::InvalidArgument.with(format!("The field {name:.100} is not valid as a header")));
         };
         headers.append(header, value);

@@ -30,8 +30,10 @@ fn override_headers(request: &Request, mut reply: Reply) -> Result<Reply> {
         if let Some(value) = request.parameter(&["response-", name].concat()) {
             Code::InvalidRequest
                 .unless(request.caller.is_some(), "An anonymous request cannot set response headers")?;
-            Code::InvalidArgument
-                .unless(HeaderValue::try_from(value).is_ok(), "A response header has a control character")?;
+            Code::InvalidArgument.unless(
+                HeaderValue::from_bytes(value.as_bytes()).is_ok(),
+                "A response header has a control character",
+            )?;
             reply = reply.header(name, value);
         }
     }

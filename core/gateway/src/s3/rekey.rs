@@ -110,7 +110,7 @@ impl S3 {
         let page = self.store.read(Range::new(KEY, &cursor.from, None, BATCH)).await?;
         if page.is_empty() {
             let objects = Cursor { has_passed_parts: true, ..Cursor::default() };
-            return self.advance(cursor, Some(objects).filter(|_| !cursor.has_passed_parts), None).await;
+            return self.advance(cursor, (!cursor.has_passed_parts).then_some(objects), None).await;
         }
         let mut from = Vec::new();
         for (name, value) in &page {

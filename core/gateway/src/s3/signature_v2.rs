@@ -57,7 +57,11 @@ impl SignedUrl {
         for name in SIGNED_HEADERS {
             if let Some(value) = request.query.remove(name) {
                 let invalid = |_| Code::InvalidArgument.with(format!("{name} is not valid as a header"));
-                request.head.headers.entry(name).or_insert(HeaderValue::try_from(value).map_err(invalid)?);
+                request
+                    .head
+                    .headers
+                    .entry(name)
+                    .or_insert(HeaderValue::from_bytes(value.as_bytes()).map_err(invalid)?);
             }
         }
         Ok(Self { key_id, expires, signature })

@@ -104,7 +104,11 @@ fn build<B>(line: &str, headers: Pairs<'_>, body: B) -> hyper::Request<B> {
     if headers.iter().all(|(name, _)| *name != "host") {
         request = request.header("host", "localhost").header("authorization", "any");
     }
-    headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)).body(body).unwrap()
+    headers
+        .iter()
+        .fold(request, |request, (name, value)| request.header(*name, value.as_bytes()))
+        .body(body)
+        .unwrap()
 }
 
 impl World {

@@ -101,7 +101,7 @@ impl Element {
                     )));
                 }
                 Event::Start(tag) => {
-                    let name = String::from_utf8_lossy(tag.local_name().as_ref()).into_owned();
+                    let name = tag.local_name().as_ref().to_owned();
                     parents.push(std::mem::replace(&mut current, Self { name, ..Self::default() }));
                     count += 1;
                 }
@@ -110,12 +110,12 @@ impl Element {
                     let child = std::mem::replace(&mut current, parent);
                     current.children.push(child);
                 }
-                Event::Text(text) => current.text += &text.xml10_content().map_err(malformed)?,
-                Event::CData(text) => current.text += &text.xml10_content().map_err(malformed)?,
+                Event::Text(text) => current.text += &text.xml10_content(),
+                Event::CData(text) => current.text += &text.xml10_content(),
                 Event::GeneralRef(name) => match name.resolve_char_ref().map_err(malformed)? {
                     Some(character) => current.text.push(character),
                     None => {
-                        let text = resolve_xml_entity(&name.decode().map_err(malformed)?);
+                        let text = resolve_xml_entity(&name);
                         current.text += text.ok_or_else(|| malformed("it has an unknown entity"))?;
                     }
                 },

@@ -54,7 +54,7 @@ impl Limits {
         let kind = &self.0[place];
         let now = millis / WINDOW_MILLIS;
         let next = |word: u64| if word >> COUNT_BITS == now { word + 1 } else { now << COUNT_BITS | 1 };
-        let before = kind.window.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |word| Some(next(word)));
+        let before = kind.window.try_update(Ordering::Relaxed, Ordering::Relaxed, |word| Some(next(word)));
         let count = next(before.expect("it always changes")) & ((1 << COUNT_BITS) - 1);
         if count > LINES_MAX {
             kind.suppressed.fetch_add(1, Ordering::Relaxed);

@@ -43,7 +43,7 @@ pub struct Request<'a> {
 #[derive(Clone, Debug)]
 pub struct OwnedRequest {
     bytes: Vec<u8>,
-    spans: SmallVec<[Span; 6]>,
+    spans: SmallVec<Span, 6>,
 }
 
 impl From<&Request<'_>> for OwnedRequest {

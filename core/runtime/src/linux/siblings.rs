@@ -141,7 +141,7 @@ impl Siblings {
 
     /// Counts one more connection of the node, unless there are `clients_max` already.
     pub(super) fn admit(&self, clients_max: usize) -> bool {
-        let admitted = self.clients.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |clients| {
+        let admitted = self.clients.try_update(Ordering::Relaxed, Ordering::Relaxed, |clients| {
             (clients < clients_max).then_some(clients + 1)
         });
         admitted.is_ok()

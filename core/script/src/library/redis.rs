@@ -70,7 +70,7 @@ fn request(lua: &mut Lua<'_>) -> Done<OwnedRequest> {
     if count == 0 {
         return Err(Error::reply("Please specify at least one argument for this redis lib call"));
     }
-    let (mut bytes, mut ends) = (Vec::with_capacity(128), smallvec::SmallVec::<[usize; 16]>::new());
+    let (mut bytes, mut ends) = (Vec::with_capacity(128), smallvec::SmallVec::<usize, 16>::new());
     for index in 1..count + 1 {
         match lua.type_of(index) {
             Type::Number => put_double(lua.number(index).unwrap_or_default(), &mut bytes),

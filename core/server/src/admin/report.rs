@@ -394,12 +394,12 @@ fn encode_stages(answers: &[Vec<u8>], encoder: &mut Encoder<'_>) {
     for answer in answers {
         encoder.array(STAGES.len() + 1);
         let names = STAGES.iter().map(|stage| stage.name()).chain(["total"]);
-        for (name, figures) in names.zip(answer.chunks_exact(FIGURES.len() * 8)) {
+        for (name, figures) in names.zip(answer.as_chunks::<{ FIGURES.len() * 8 }>().0) {
             encoder.array(1 + 2 * FIGURES.len());
             encoder.bulk(name.as_bytes());
-            for (label, number) in FIGURES.iter().zip(figures.chunks_exact(8)) {
+            for (label, number) in FIGURES.iter().zip(figures.as_chunks::<8>().0) {
                 encoder.bulk(label.as_bytes());
-                let number = u64::from_le_bytes(number.try_into().expect("chunks of eight"));
+                let number = u64::from_le_bytes(*number);
                 encoder.integer(i64::try_from(number).unwrap_or(i64::MAX));
             }
         }

@@ -109,7 +109,7 @@ impl Sender<'_> {
         // A scan finishes the group that it is in, even if another node leads that group by now.
         let position = match ScanPosition::of_cursor(cursor) {
             ScanPosition(0) => self.next_in_scope(conn, 0),
-            position => Some(position.0).filter(|_| position.slot().0 < SLOT_COUNT),
+            position => (position.slot().0 < SLOT_COUNT).then_some(position.0),
         };
         let Some(position) = position else {
             return self.connections.answer(conn, |encoder| {

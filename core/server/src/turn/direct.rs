@@ -198,7 +198,7 @@ impl Core {
         let connection = self.connections.router.conns.get(conn)?;
         let (database, protocol) = (connection.session.client.database, connection.protocol());
         let follows_writes = connection.awaits_writes();
-        let (mut keys, mut groups) = (SmallVec::<[_; 16]>::new(), SmallVec::<[_; 16]>::new());
+        let (mut keys, mut groups) = (SmallVec::<_, 16>::new(), SmallVec::<_, 16>::new());
         for key in keyed.keys() {
             let place = self.cluster.routes.place_of(key.slot());
             if !self.may_serve(place) || follows_writes && self.round_writes(&key) {

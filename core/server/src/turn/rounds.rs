@@ -100,7 +100,7 @@ impl Core {
         request: &Request<'_>,
     ) -> Result<u32, Admission> {
         let (routes, mut places) = (&self.cluster.routes, None);
-        let mut positions = SmallVec::<[u64; 4]>::new();
+        let mut positions = SmallVec::<u64, 4>::new();
         let is_write = for_each_written_key(action, |key| {
             let place = routes.place_of(key.slot());
             places = Some(places.map_or((place, true), |(first, is_one)| (first, is_one && place == first)));
@@ -129,7 +129,7 @@ impl Core {
         (action, request): (&Action<'_>, &Request<'_>),
         place: u32,
     ) {
-        let (items, fields): (SmallVec<[&[u8]; 8]>, _);
+        let (items, fields): (SmallVec<&[u8], 8>, _);
         let write = match action {
             Action::Write(write) => Program::Command(*write),
             Action::Operation(operation) => Program::Operation(operation.as_operation()),

@@ -59,7 +59,7 @@ impl Server for Core {
     fn run_window(&mut self, conn: ConnId, input: &[u8], start: usize, arena: &mut Arena) -> Progress {
         const THERE: &str = "the intake has found the connection";
         let limits = self.connections.limits(self.connections.router.conns.get(conn).expect(THERE));
-        let mut reads = SmallVec::<[Slot<'_>; WINDOW_COMMANDS]>::new();
+        let mut reads = SmallVec::<Slot<'_>, WINDOW_COMMANDS>::new();
         let (mut at, mut reads_max) = (start, 0);
         for arguments in arena {
             let connection = self.connections.router.conns.get_mut(conn).expect(THERE);

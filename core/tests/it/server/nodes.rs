@@ -166,13 +166,13 @@ fn a_cluster_grows_and_outlives_its_first_node() {
     };
     let mut servers = vec![start(0, "no")];
     let mut client = servers[0].connect();
-    for count in 1..=3 {
+    for (count, joiner) in (1..).zip([nodes.scratches.get(1), nodes.scratches.get(2), None]) {
         for key in 0..50 {
             assert_eq!(settled(&mut client, &["SET", &format!("{count}:{key}"), "v"]), "OK");
         }
-        if count < 3 {
+        if let Some(joiner) = joiner {
             servers.push(start(count, "yes"));
-            assert!(!nodes.scratches[count].path().join("data/JOINING").exists());
+            assert!(!joiner.path().join("data/JOINING").exists());
         }
     }
     servers.iter().for_each(follow);

@@ -43,12 +43,12 @@ impl Apply {
                         _ if version > since => Seen::Changed,
                         Ok(None) => Seen::Absent,
                         Ok(Some(row)) if peek.wants_values && row.is_divided() => Seen::NeedsLock,
-                        Ok(Some(row)) => match Some(row.value)
-                            .filter(|_| peek.wants_values && row.kind == KeyType::String)
-                        {
-                            Some(value) if value.len() > room_bytes => Seen::NeedsLock,
-                            value => Seen::Row { deadline_ms: row.deadline_ms(), value },
-                        },
+                        Ok(Some(row)) => {
+                            match (peek.wants_values && row.kind == KeyType::String).then_some(row.value) {
+                                Some(value) if value.len() > room_bytes => Seen::NeedsLock,
+                                value => Seen::Row { deadline_ms: row.deadline_ms(), value },
+                            }
+                        }
                         Err(_) => Seen::NeedsLock,
                     };
                     seen.put(&mut out);

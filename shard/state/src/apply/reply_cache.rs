@@ -236,7 +236,7 @@ impl ReplyCache {
     pub fn trim(&mut self, store: &mut Store, at: Timestamp) {
         if self.bytes > self.bytes_max {
             let stores = !planted::is("evicted-replies-dropped");
-            self.evict(Some(store).filter(|_| stores), self.bytes_max / 4 * 3, at);
+            self.evict(stores.then_some(store), self.bytes_max / 4 * 3, at);
         }
     }
 

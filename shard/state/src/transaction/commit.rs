@@ -68,7 +68,7 @@ impl Ballot<'_> {
         {
             return Err(Abort::Refused(ReplyError::TransactionTooLarge));
         }
-        let shares = Some(self.shares).filter(|_| is_small);
+        let shares = is_small.then_some(self.shares);
 
         let begun = link.now();
         let prepares = secondaries.iter().copied().zip(prepares).collect();

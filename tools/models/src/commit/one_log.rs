@@ -8,7 +8,7 @@ use super::{Action, Bug, Commit, Entry, Message, Phase, Request, State};
 use crate::set::Set;
 
 /// The groups that do not append a record at once.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Delays {
     prepare_or_commit: Set,
     resolve: Set,

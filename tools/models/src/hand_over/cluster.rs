@@ -29,7 +29,7 @@ pub struct State {
     pub has_deleted_early: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Action {
     /// Takes an edge. If that appends an entry, these nodes log it.
     Commit {
@@ -49,7 +49,7 @@ pub enum Action {
     },
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Work {
     CatchUp,
     /// Installs a snapshot because the leader has dropped the entries.

@@ -250,13 +250,9 @@ impl Image {
         let sequence = self.step();
         let file = self.files.get_mut(&node).expect("an open file");
         let first = usize::try_from(offset).expect("simulated files are small") / BLOCK_BYTES;
-        for (index, block) in data.chunks_exact(BLOCK_BYTES).enumerate() {
+        for (index, block) in data.as_chunks::<BLOCK_BYTES>().0.iter().enumerate() {
             let number = first + index;
-            let block: Block = if *block == ZEROS[..] {
-                ZEROS.clone()
-            } else {
-                Arc::<[u8]>::from(block).try_into().expect("a whole block")
-            };
+            let block: Block = if *block == ZEROS[..] { ZEROS.clone() } else { Arc::new(*block) };
             file.seen.put(number, block.clone());
             if durable {
                 file.pending

@@ -226,3 +226,13 @@ fn a_private_object_is_refused_in_a_public_bucket() {
         }
     });
 }
+
+#[test]
+fn parameters_that_become_headers_may_have_any_letters() {
+    run(async {
+        let world = World::new(61).await;
+        world.ok("PUT /bkt/k", &[], b"").await;
+        let got = world.ok("GET /bkt/k?response-content-disposition=inline;filename=%C3%A9", &[], b"").await;
+        assert_eq!(got.headers["content-disposition"], "inline;filename=é");
+    });
+}

@@ -29,7 +29,7 @@ impl Overdraft {
     pub fn take(&self) -> Option<Loan> {
         // The flags guard no other memory, so they need no ordering.
         let next = |state| Some(if state & HELD == 0 { HELD } else { HELD | WANTED });
-        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let before = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         before.is_ok_and(|state| state & HELD == 0).then(|| Loan(self.clone()))
     }
 }

@@ -88,7 +88,7 @@ fn a_scan_merges_its_range_with_the_writes_of_its_transaction_in_both_directions
                 tx.delete_element(&elements, &name).expect("it is small");
                 model.remove(&name);
             }
-            let (to, is_reverse) = (Some(&to[..]).filter(|_| round % 4 > 0), rng.bool());
+            let (to, is_reverse) = ((round % 4 > 0).then_some(&to[..]), rng.bool());
             let mut expected: Vec<_> = model.clone().into_iter().collect();
             expected.retain(|(name, _)| *name >= from && to.is_none_or(|to| **name < *to));
             if is_reverse {

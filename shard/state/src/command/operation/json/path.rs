@@ -227,7 +227,7 @@ impl Selector<'_> {
                 // In RedisJSON, an index before the start selects the first element.
                 let index = if document.follows_redis { index.max(0) } else { index };
                 for (child, at) in document.children(node).zip(0..=index) {
-                    out.extend(Some(child?).filter(|_| at == index));
+                    out.extend((at == index).then_some(child?));
                 }
             }
             Self::Slice { start, end, step } => {
