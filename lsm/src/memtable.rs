@@ -148,7 +148,7 @@ impl Memtable {
     }
 
     /// Gives `with` the newest version at or before `at`. `with` must not write to this memtable.
-    #[inline]
+    #[inline(always)]
     pub fn get<R>(
         &self,
         key: &[u8],

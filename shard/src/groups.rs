@@ -57,7 +57,7 @@ mod vacancies;
 use std::collections::BTreeMap;
 
 pub use counting::Counting;
-pub use direct::{DirectRead, Window};
+pub use direct::{DirectKey, Window};
 use duties::Duties;
 use env::Env;
 pub use error::{OpenError, Stopped};
@@ -141,17 +141,42 @@ pub struct Groups {
     rewrite_pace: space::RewritePace,
     next_space_compaction: Mono,
     snapshots_taken: u64,
+    /// The count of completed disk operations at the last [`Groups::collect`].
+    completed: u64,
+    /// When a single node next looks at its clock group, unless that is busy.
+    next_clock_look: Mono,
 }
 
 impl Groups {
     /// Begins a turn: takes what the disk has completed, applies what became stable, answers it. Call it before the
     /// batches and reads of a turn are handed over: they are judged by this `now`.
     pub fn begin(&mut self, now: Now, out: &mut impl Replies) {
+        self.pass_time(now);
+        self.collect(out);
+    }
+
+    /// The first half of [`Groups::begin`]. Direct reads need nothing else, unless the groups [have news](Groups::has_news).
+    #[inline]
+    pub fn pass_time(&mut self, now: Now) {
         assert!(now.mono >= self.env.now.mono, "time never goes back");
         self.env.now = now;
         self.read_time();
         self.roll_samples();
         self.env.engine.tick(now.mono);
+    }
+
+    /// Whether the disk or another core has changed something since the last [`Groups::collect`].
+    #[inline]
+    #[must_use]
+    pub fn has_news(&self) -> bool {
+        self.env.disk.completed() != self.completed
+            || self.env.board().version() != self.env.view.version
+            || !self.env.active_groups.dirty.is_empty()
+    }
+
+    /// The second half of [`Groups::begin`].
+    pub fn collect(&mut self, out: &mut impl Replies) {
+        self.completed = self.env.disk.completed();
         self.env.engine.note_log_bytes(self.env.wal.metrics().flush_bytes);
         self.look_at_members();
         self.look_at_board();
@@ -159,7 +184,7 @@ impl Groups {
         self.watch_disk_alone();
         self.collect_stable();
         self.settle(out);
-        if self.log_deadline().is_some_and(|deadline| deadline <= now.mono) {
+        if self.log_deadline().is_some_and(|deadline| deadline <= self.env.now.mono) {
             self.give_up_on_log(out);
         }
         self.late.deliver(out);
@@ -370,23 +395,23 @@ impl Groups {
         }
         let writable = self.env.wal.writable().is_ok();
         let time_ms = self.env.estimated_time_ms();
-        let waits = self.busy().flat_map(|member| {
+        let (mut waits, mut is_starved, mut is_flushing, mut stirred) =
+            (None, false, false, self.laggards.have_news());
+        for member in self.busy() {
             let duty = member.next_duty(self.env.now.mono, time_ms).filter(|_| writable);
-            [member.group.wait_deadline(self.env.options.wait_ms_max), duty]
-        });
+            waits = Mono::earliest([waits, member.group.wait_deadline(self.env.options.wait_ms_max), duty]);
+            let apply = &member.group.machine.apply;
+            is_starved |= apply.waits_for_room();
+            is_flushing |= apply.tree().flush_state() == FlushState::Underway;
+            // A row, or an entry, may have been read by a task that ran after the last look at what waits for it.
+            stirred |= apply.is_stirred();
+        }
         // A renewal that was due and did not happen is tried again, not at once for ever.
         let soon = self.env.now.mono.plus_millis(1);
         let oracle = self.oracle.as_ref().filter(|_| writable).and_then(Oracle::next_deadline);
         let oracle = oracle.map(|due| due.max(soon));
         // Memory is freed by tasks, which tell nobody.
-        let flushes =
-            |member: &Member| member.group.machine.apply.tree().flush_state() == FlushState::Underway;
-        let freed =
-            self.busy().any(|member| member.group.machine.apply.waits_for_room()) && self.busy().any(flushes);
-        let starved = freed.then_some(soon);
-        // A row, or an entry, may have been read by a task that ran after the last look at what waits for it.
-        let stirred =
-            self.busy().any(|member| member.group.machine.apply.is_stirred()) || self.laggards.have_news();
+        let starved = (is_starved && is_flushing).then_some(soon);
         let late = (stirred
             || self.is_called_for_time()
             || !self.late.is_empty()
@@ -394,34 +419,32 @@ impl Groups {
         .then_some(self.env.now.mono);
         let timeless =
             (self.waits_for_time() || !self.questions.tokens.is_empty()).then(|| self.next_look_for_time());
-        waits
-            .chain([
-                starved,
-                self.log_deadline(),
-                self.next_look_at_disk(),
-                timeless,
-                self.env.peers.next_tick,
-                self.next_snapshot_deadline(),
-                self.next_look_at_ranges().filter(|_| self.stopped.is_none()),
-                self.next_look_at_accounts(),
-                oracle,
-                self.next_alarm().filter(|_| writable),
-                self.env.wal.next_deadline(),
-                self.env.engine.next_deadline(),
-                self.sampling.next_deadline(),
-                late,
-            ])
-            .flatten()
-            .min()
+        Mono::earliest([
+            waits,
+            starved,
+            self.log_deadline(),
+            self.next_look_at_disk(),
+            timeless,
+            self.env.peers.next_tick,
+            self.next_snapshot_deadline(),
+            self.next_look_at_ranges().filter(|_| self.stopped.is_none()),
+            self.next_look_at_accounts(),
+            oracle,
+            self.next_alarm().filter(|_| writable),
+            self.env.wal.next_deadline(),
+            self.env.engine.next_deadline(),
+            self.sampling.next_deadline(),
+            late,
+        ])
     }
 
     /// Whether a group could go on if the clock did. Another core may keep the clock, and tells nobody.
     fn waits_for_time(&self) -> bool {
-        let issues = self.env.allocator.issues(self.env.now.mono);
+        let issues = || self.env.allocator.issues(self.env.now.mono);
         let waits = |member: &Member| {
             member.group.leads_ready()
                 && (!member.group.is_set_up
-                    || (member.group.is_waiting() && !issues)
+                    || (member.group.is_waiting() && !issues())
                     || member.group.waits_for_level())
         };
         !self.env.allocator.is_forsaken() && self.env.wal.writable().is_ok() && self.busy().any(waits)

@@ -36,7 +36,7 @@ pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
 pub use group::replica_reads::Freshness;
 pub use group::{After, Led, ReplicaHealth};
-pub use groups::{Admission, Condition, DirectRead, Outage, Window};
+pub use groups::{Admission, Condition, DirectKey, Outage, Window};
 pub use groups::{
     Counting, FollowerStatus, Groups, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged,
 };

@@ -37,13 +37,14 @@ use execute::Executor;
 use flight::{Flights, Recipient};
 use forward::Forwarder;
 use message::{Item, Items};
-use outbound::{After, OutboundBuffer, Spare, Written};
+use outbound::{OutboundBuffer, Spare, Written};
 use parking::Parked;
 use pinion_io::planted;
 use pinion_metrics::TurnClock;
 use pinion_metrics::counters::Counters;
 use pinion_metrics::stages::Stage;
 use pinion_runtime::{ConnId, Outbox};
+use pinion_shard::After;
 use pinion_shard::{Freshness, Groups};
 use pinion_state::operation::Operation;
 use pinion_state::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
@@ -200,25 +201,18 @@ impl Exchange {
         )
     }
 
-    /// Queues a read for the leader of a group. The read observes the writes that `after` names.
+    /// Queues a read for the leader of a group.
     #[inline]
     pub fn read<W: Recipient>(
         &mut self,
         cluster: &Cluster,
         route: Route,
         read: &Read<'_>,
-        after: After,
+
         recipient: W,
         flights: &mut Flights<W>,
     ) {
-        self.read_in_epoch(
-            cluster,
-            (route, cluster.routes.epoch_of(route.group)),
-            read,
-            after,
-            recipient,
-            flights,
-        );
+        self.read_in_epoch(cluster, (route, cluster.routes.epoch_of(route.group)), read, recipient, flights);
     }
 
     /// Like [`Exchange::read`], for a caller that has chosen the group by routes of its own.
@@ -228,16 +222,17 @@ impl Exchange {
         cluster: &Cluster,
         (route, epoch): (Route, u64),
         read: &Read<'_>,
-        after: After,
+
         recipient: W,
         flights: &mut Flights<W>,
     ) {
         let (destination, target) = (self.destination(cluster, route), (route.group, epoch));
-        let joined = self.outbound_buffers[destination].push_read(target, read, after, recipient, flights);
+        let joined =
+            self.outbound_buffers[destination].push_read(target, read, After::Nothing, recipient, flights);
         if let Some(retries) = flights.retries_mut()
             && recipient.is_retried()
         {
-            retries.keep_read(joined, target, read, after, recipient, None);
+            retries.keep_read(joined, target, read, recipient, None);
         }
     }
 
@@ -256,7 +251,7 @@ impl Exchange {
         message::put_freshness(&mut outbound_buffer.reads, freshness);
         let joined = outbound_buffer.push_read(target, read, After::Nothing, recipient, flights);
         if let Some(retries) = flights.retries_mut() {
-            retries.keep_read(joined, target, read, After::Nothing, recipient, None);
+            retries.keep_read(joined, target, read, recipient, None);
         }
     }
 

@@ -2,12 +2,9 @@
 
 use pinion_command::CommandId;
 use pinion_runtime::ConnId;
-use pinion_state::catalog::FIRST_EPOCH;
-use pinion_state::{Command, CoreId, REDIS_KEYSPACE, Read, Role};
-use pinion_wal::GroupId;
+use pinion_state::{CoreId, Role};
 
-use crate::exchange::flight::{Flights, Recipient};
-use crate::exchange::outbound::{After, OutboundBuffer, Spare, Written};
+use crate::exchange::flight::Recipient;
 
 /// The sequence number of a command on its connection. It starts at 0, and wraps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,33 +90,5 @@ impl Recipient for Waiter {
 
     fn is_retried(self) -> bool {
         matches!(self, Self::Conn { .. } | Self::Part { .. })
-    }
-}
-
-impl OutboundBuffer {
-    /// [`OutboundBuffer::push_write`] in the Redis keyspace and the first epoch.
-    pub fn write(
-        &mut self,
-        group: GroupId,
-        command: &Command<'_>,
-        argument_bytes: usize,
-        waiter: Waiter,
-        flights: &mut Flights<Waiter>,
-        spare: &mut Spare,
-    ) -> Written {
-        let target = ((group, FIRST_EPOCH), REDIS_KEYSPACE);
-        self.push_write(target, command, argument_bytes, waiter, flights, spare)
-    }
-
-    /// [`OutboundBuffer::push_read`] in the first epoch.
-    pub fn read(
-        &mut self,
-        group: GroupId,
-        read: &Read<'_>,
-        after: After,
-        waiter: Waiter,
-        flights: &mut Flights<Waiter>,
-    ) {
-        self.push_read((group, FIRST_EPOCH), read, after, waiter, flights);
     }
 }

@@ -28,7 +28,7 @@ pub enum Action<'a> {
         /// The key.
         key: Key<'a>,
         /// The answers.
-        verdict: Verdict,
+        verdict: Box<Verdict>,
     },
     /// A page of keys, of whatever group the cursor stands in.
     Scan {

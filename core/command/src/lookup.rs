@@ -106,15 +106,14 @@ fn packed(name: &[u8]) -> u128 {
         0 => 0,
         1..=3 => {
             let (middle, last) = (len / 2, len - 1);
-            u128::from(name[0])
-                | u128::from(name[middle]) << (8 * middle)
-                | u128::from(name[last]) << (8 * last)
+            let [first, second, third] = [name[0], name[middle], name[last]].map(u32::from);
+            (first | second << (8 * middle) | third << (8 * last)).into()
         }
         4..=7 => {
             let (low, high) = (name.first_chunk::<4>(), name.last_chunk::<4>());
             let [low, high] =
-                [low, high].map(|four| u128::from(u32::from_le_bytes(*four.expect("four bytes"))));
-            low | high << (8 * (len - 4))
+                [low, high].map(|four| u64::from(u32::from_le_bytes(*four.expect("four bytes"))));
+            (low | high << (8 * (len - 4))).into()
         }
         _ => {
             let (low, high) = (name.first_chunk::<8>(), name.last_chunk::<8>());

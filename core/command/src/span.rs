@@ -1,5 +1,6 @@
 //! The range of slots that the keys of a command or transaction span.
 
+use crate::{Action, BitField, Restore};
 use std::ops::RangeInclusive;
 
 use pinion_state::operation::Operation;
@@ -60,5 +61,59 @@ impl Span {
     /// The slot of all its keys, if they have the same one.
     pub fn only_slot(self) -> Option<Slot> {
         self.slots.filter(|(first, last)| first == last).map(|(first, _)| first)
+    }
+}
+
+impl Action<'_> {
+    /// The key of a command that names exactly one.
+    #[inline(always)]
+    fn only_key(&self) -> Option<Key<'_>> {
+        match self {
+            Self::Write(command) => command.single_key(),
+            Self::Read(read) => read.single_key(),
+            Self::BitField(BitField { key, .. })
+            | Self::Restore(Restore { key, .. })
+            | Self::Judge { key, .. } => Some(*key),
+            Self::Operation(operation) | Self::Records(operation) => operation.only_key(),
+            _ => None,
+        }
+    }
+
+    /// Passes each key of a command on keys to `each`. Returns false for any other action.
+    #[inline(always)]
+    pub fn for_each_key<'s>(&'s self, mut each: impl FnMut(Key<'s>)) -> bool {
+        let Some(key) = self.only_key() else { return self.for_each_of_several(&mut each) };
+        each(key);
+        true
+    }
+
+    #[inline(never)]
+    fn for_each_of_several<'s>(&'s self, each: &mut dyn FnMut(Key<'s>)) -> bool {
+        match self {
+            Self::Write(command) => command.for_each_key(each),
+            Self::Read(read) => read.for_each_key(each),
+            Self::Keyed(keyed) => keyed.keys().for_each(each),
+            Self::Operation(operation) | Self::Records(operation) => {
+                operation.as_operation().for_each_key(each)
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// The slots of a command on keys.
+    #[inline]
+    pub fn span(&self) -> Option<Span> {
+        match self {
+            Self::Operation(operation) | Self::Records(operation)
+                if operation.only_key().is_none() || operation.as_operation().has_pattern() =>
+            {
+                Some(Span::of_operation(operation.as_operation()))
+            }
+            _ => {
+                let mut span = Span::default();
+                self.for_each_key(|key| span.add(key)).then_some(span)
+            }
+        }
     }
 }

@@ -425,7 +425,7 @@ pub fn step_of(
             }
             Err(verdict) => judge(key, verdict),
         },
-        Action::Judge { key, verdict } => judge(key, verdict),
+        Action::Judge { key, verdict } => judge(key, *verdict),
         _ => return Err(UNSUPPORTED),
     };
     Ok((keyspace, step, source))

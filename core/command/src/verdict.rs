@@ -61,8 +61,8 @@ impl Verdict {
     }
 
     /// Over this key.
-    pub(super) fn on<'a>(self, key: Key<'a>) -> super::Action<'a> {
-        super::Action::Judge { key, verdict: self }
+    pub fn on<'a>(self, key: Key<'a>) -> super::Action<'a> {
+        super::Action::Judge { key, verdict: Box::new(self) }
     }
 
     /// Writes the answer.

@@ -159,6 +159,7 @@ pub(crate) const TICKS_MAX: u64 = 1 << 37;
 
 /// What one core measured: a histogram and an exact sum per stage, and the same for the whole path.
 pub struct Stages {
+    /// Without the requests for which a stage took no time. Most requests skip most stages.
     histograms: [Histogram<u64>; STAGE_COUNT],
     whole: Histogram<u64>,
     sums_ticks: [u64; STAGE_COUNT],
@@ -209,7 +210,7 @@ impl Stages {
     pub fn record(&mut self, timing: &StageTiming, start: u64, end: u64, count: u64) -> [u64; STAGE_COUNT] {
         let (durations, displaced) = timing.measure(start, end);
         self.displaced_ticks = self.displaced_ticks.saturating_add(displaced.saturating_mul(count));
-        for (stage, &ticks) in durations.iter().enumerate() {
+        for (stage, &ticks) in durations.iter().enumerate().filter(|(_, ticks)| **ticks > 0) {
             self.sums_ticks[stage] += ticks * count;
             self.histograms[stage].saturating_record_n(ticks.min(TICKS_MAX), count);
         }
@@ -234,7 +235,7 @@ impl Stages {
         self.requests
     }
 
-    /// What must hold: the sums of the stages are the sum of the whole, and every histogram counted every request.
+    /// What must hold: the sums of the stages are the sum of the whole, and no histogram counted a request twice.
     ///
     /// # Panics
     /// When it does not.
@@ -244,14 +245,23 @@ impl Stages {
             self.whole_ticks,
             "the stages do not sum to the whole"
         );
-        assert!(self.histograms.iter().all(|stage| stage.len() == self.requests));
+        assert!(self.histograms.iter().all(|stage| stage.len() <= self.requests));
         assert_eq!(self.whole.len(), self.requests);
+    }
+
+    /// The durations of a stage, for all requests.
+    fn histogram(&self, stage: usize) -> Histogram<u64> {
+        let mut histogram = self.histograms[stage].clone();
+        if histogram.len() < self.requests {
+            histogram.saturating_record_n(0, self.requests - histogram.len());
+        }
+        histogram
     }
 
     /// The figures of `stage`.
     #[must_use]
     pub fn figures(&self, stage: Stage, ticks_per_micro: u64) -> StageFigures {
-        figures(&self.histograms[stage as usize], self.sums_ticks[stage as usize], ticks_per_micro)
+        figures(&self.histogram(stage as usize), self.sums_ticks[stage as usize], ticks_per_micro)
     }
 
     /// The figures of the whole path, from the last byte read to the send submitted.
@@ -263,7 +273,7 @@ impl Stages {
     /// The durations of `stage`, in buckets.
     #[must_use]
     pub fn distribution(&self, stage: Stage, ticks_per_micro: u64) -> Distribution {
-        Distribution::of(&self.histograms[stage as usize], self.sums_ticks[stage as usize], ticks_per_micro)
+        Distribution::of(&self.histogram(stage as usize), self.sums_ticks[stage as usize], ticks_per_micro)
     }
 
     /// The durations of the whole path, in buckets.
@@ -275,8 +285,8 @@ impl Stages {
     /// The same with all that is known of how long they took, in ticks; the stage behind the last is the whole.
     #[must_use]
     pub fn series(&self, stage: usize) -> Series {
-        let (histogram, sum) = match self.histograms.get(stage) {
-            Some(histogram) => (histogram, self.sums_ticks[stage]),
+        let (histogram, sum) = match self.sums_ticks.get(stage) {
+            Some(&sum) => (&self.histogram(stage), sum),
             None => (&self.whole, self.whole_ticks),
         };
         let buckets = histogram

@@ -121,7 +121,7 @@ impl Away {
     /// Takes what was noted.
     pub fn take(&mut self) -> impl Iterator<Item = (Stall, u64)> + use<> {
         let noted = std::mem::take(&mut self.0);
-        CLASSES[PHASE_COUNT..].iter().copied().zip(noted)
+        CLASSES[PHASE_COUNT..].iter().copied().zip(noted).filter(|(_, ticks)| *ticks > 0)
     }
 }
 

@@ -96,9 +96,10 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Applies changed settings to every part. Runs at the start of a turn and after CONFIG SET.
-    pub fn refresh_settings(&mut self) {
-        if self.live.look() {
+    /// Applies changed settings to every part. Runs at the start of a turn and after CONFIG SET. Returns whether any has changed.
+    pub fn refresh_settings(&mut self) -> bool {
+        let has_changed = self.live.look();
+        if has_changed {
             self.clock.tracking = self.live.latency_tracking;
             self.observer.slow.set_log(self.live.slowlog_above_micros, self.live.slowlog_max);
             self.observer.spikes.set_threshold(self.live.latency_monitor_millis);
@@ -110,15 +111,18 @@ impl Context<'_> {
         }
         self.account.out_of_space = self.owner.cluster_view().is_short_of_space();
         self.connections.follow_timeout(&self.live.clients);
+        has_changed
     }
 
     /// Applies changed users to the connections. Runs at the start of a turn and after a change.
-    pub fn refresh_users(&mut self) {
-        if self.access.users.look() {
+    pub fn refresh_users(&mut self) -> bool {
+        let has_changed = self.access.users.look();
+        if has_changed {
             for (conn, reason, object) in self.connections.follow_users(self.access) {
                 self.note_denial(conn, reason, &object, None);
             }
         }
+        has_changed
     }
 
     const fn bus(&mut self) -> pubsub::Context<'_> {

@@ -9,7 +9,7 @@
 //! | `lifecycle` | opens and closes connections |
 //! | `intake`, `portion` | parse input, within a per-turn budget |
 //! | `allowance`, `oversize` | limit the memory of input and replies, and handle large requests |
-//! | `sender`, `scatter` | pass operations to the exchange |
+//! | `sender` | passes operations to the exchange |
 //! | `answer` | reserves reply positions, and answers without a group |
 //! | `router` | turns typed replies into RESP, in order |
 //! | `gathering`, `report` | combine the replies of several groups or cores |
@@ -35,7 +35,7 @@ pub mod portion;
 mod pressure;
 pub mod report;
 pub mod router;
-mod scatter;
+
 mod sender;
 mod settle;
 mod subscriptions;
@@ -46,7 +46,7 @@ mod wait;
 
 use blocking::Blocked;
 use clients::Traffic;
-pub use intake::Flow;
+
 use intake::Intake;
 pub use keyspace::PAGE_ROWS;
 use monitors::Monitors;
@@ -194,7 +194,7 @@ impl Connections {
     /// When the next timeout or check is due.
     pub fn next_deadline(&self) -> Option<Mono> {
         let retry = self.router.flights.retries().and_then(Retries::next_deadline);
-        [
+        Mono::earliest([
             self.timeouts.next_look(),
             self.intake.stuck_at,
             self.next_halt_end(),
@@ -202,10 +202,7 @@ impl Connections {
             self.next_look_for_pressure(),
             retry,
             self.router.next_look_for_room(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ])
     }
 
     /// Asserts the invariants that hold between turns.
@@ -213,7 +210,7 @@ impl Connections {
         let Self { router, intake, .. } = self;
         router.check();
         assert!(self.own_flight.is_none() && self.direct_flight.is_none());
-        let blocked = router.conns.iter().filter(|conn| conn.halt.is_some()).count() as u64;
+        let blocked = router.conns.iter().filter(|conn| conn.is_blocked()).count() as u64;
         assert_eq!(blocked, router.counters.clients_blocked, "clients that wait are counted wrongly");
         assert!(self.monitors.shown.is_empty(), "monitors were not shown everything");
         let queued = router.conns.iter().filter(|conn| conn.queued).count();

@@ -13,21 +13,23 @@
 //! 7 deadline   tell the host when the next turn is due
 //! ```
 //!
+//! A turn skips the phases that can have no work. See [`Core::may_rest`].
+//!
 //! Tasks of the groups run under a time budget in phase 0 and after phase 5. Background tasks run in
 //! a separate call after the host has sent the turn's output, so a reply never waits for them.
 //!
 //! | module | job |
 //! |---|---|
 //! | `events` | passes events and messages to the parts |
-//! | `window` | parses the next commands of a connection |
+//! | `window` | parses and starts the next commands of a connection |
 //! | `direct` | answers reads at once, if this core leads their groups |
+//! | `order` | chooses how any other command runs, and whether it waits |
 //! | `rounds` | adds writes to the round of this core |
-//! | `dispatch` | routes one command to the exchange or to an admin handler |
+//! | `keys` | sends other commands on keys to their group, or to the coordinator |
+//! | `dispatch` | passes the remaining commands to their handlers |
 //! | `transaction` | MULTI, EXEC and WATCH |
 //! | `coordination` | commands with keys in several groups |
 //! | `replica_reads` | reads from the local replica |
-//! | `order` | chooses how a command runs, so that a pipeline keeps its order |
-//! | `records` | the requests of gateways |
 //! | `streamed` | requests the chunks of streamed replies |
 //! | `script`, `shipping` | scripts and functions, and the core that runs them |
 //! | `notes` | requests to the coordinators of other cores |
@@ -43,11 +45,12 @@ mod direct;
 mod dispatch;
 mod events;
 mod figures;
+mod keys;
 mod notes;
 mod order;
 mod pubsub;
 mod ranges;
-mod records;
+
 mod replica_reads;
 pub mod reporter;
 mod retry;
@@ -60,6 +63,7 @@ mod transaction;
 mod user_lease;
 mod window;
 
+use pinion_io::Mono;
 use std::rc::Rc;
 
 pub use figures::Draw;
@@ -110,6 +114,9 @@ const BACKGROUND_MICROS: u64 = 50;
 /// takes milliseconds.
 const BEHIND_MICROS: u64 = 500;
 
+/// A core looks at all its parts at least this often while it takes turns, because not every other thread wakes it.
+const REST_MILLIS_MAX: u64 = 1;
+
 /// The same for the same run and core.
 fn seed_of(run_id: &str, core: CoreId) -> u64 {
     run_id.bytes().fold(u64::from(core.0), |seed, byte| seed.wrapping_mul(0x0100_0000_01b3) ^ u64::from(byte))
@@ -147,6 +154,12 @@ pub struct Core {
     user_lease: UserLease,
     /// The tasks that the groups spawn.
     tasks: Tasks,
+    /// Before this time, nothing is due unless an event, the disk or a task asks for it.
+    rests_until: Mono,
+    /// The deadline of all parts but the connections, as of the last turn that could change it.
+    deadline: Option<Mono>,
+    /// Whether this turn has done more than answer direct reads and note sends.
+    is_stirred: bool,
     /// The duration of the last turn. The next background slice may take as long.
     turn_micros: u64,
     /// Seeded from the run id, which the host draws.
@@ -219,6 +232,9 @@ impl Core {
             shutdown: Shutdown::default(),
             user_lease: UserLease::default(),
             tasks,
+            rests_until: Mono(0),
+            deadline: None,
+            is_stirred: true,
             turn_micros: 0,
             random: fastrand::Rng::with_seed(seed),
             run_turn: Self::run_turn,
@@ -252,6 +268,7 @@ impl Core {
 
     /// The groups, for tests and tools between turns.
     pub const fn owner_mut(&mut self) -> &mut Groups {
+        self.rests_until = Mono(0);
         &mut self.owner
     }
 
@@ -366,14 +383,14 @@ impl Core {
         }
     }
 
-    /// Advances the clock, and takes over what other threads published since the last turn.
-    fn begin_turn(&mut self, now: Now, inbox: &mut Inbox) {
+    /// Advances the clock, and takes over what other threads published since the last turn. Returns whether
+    /// the settings or the users have changed.
+    fn begin_turn(&mut self, now: Now, inbox: &mut Inbox) -> bool {
         if self.cluster.peering.is_some() {
             self.look_at_user_lease(now.mono);
         }
         let mut admin = self.admin();
-        admin.refresh_settings();
-        admin.refresh_users();
+        let has_changed = admin.refresh_settings() | admin.refresh_users();
         self.clock.begun_ticks = self.clock.counter();
         self.clock.now = now;
         self.clock.turn += 1;
@@ -381,14 +398,25 @@ impl Core {
         self.connections.router.finish_recording(&mut self.observer, inbox.sent_at_ticks(), per_micro);
         self.connections.router.counters.turns += 1;
         self.connections.begin_turn(&self.clock);
-        let timeout_ms = self.live.request_timeout_ms;
-        self.exchange().begin_retries(timeout_ms);
-        self.follow_leaders();
         if self.cluster.peering.is_some() {
+            let timeout_ms = self.live.request_timeout_ms;
+            self.exchange().begin_retries(timeout_ms);
+            self.follow_leaders();
             self.admin().dismiss_sentinel_clients();
         }
         self.bus().begin_turn();
         self.observer.note_away(inbox.away(), &self.clock);
+        has_changed
+    }
+
+    /// Whether the groups, the coordinator and the bus can do without this turn so far. If the turn then only answers
+    /// direct reads and notes sends, it skips them, and their deadline stays as it is.
+    #[inline]
+    fn may_rest(&mut self, inbox: &Inbox) -> bool {
+        self.clock.now.mono < self.rests_until
+            && !inbox.is_empty()
+            && !self.owner.has_news()
+            && !self.tasks.is_any_ready()
     }
 
     #[inline]
@@ -404,7 +432,7 @@ impl Core {
     fn begin_groups(&mut self) {
         let begun = self.clock.counter();
         self.tasks.run(Class::Apply, TASK_MICROS);
-        self.owner.begin(self.clock.now, &mut self.connections.router);
+        self.owner.collect(&mut self.connections.router);
         self.connections.router.mark_answered(begun, self.clock.counter());
         self.follow_catalog();
         if !self.notes.recalls.is_empty() {
@@ -532,17 +560,12 @@ impl Core {
         }
     }
 
-    /// Phase 7.
-    fn set_deadline(&self, ready: bool, outbox: &mut Outbox) {
-        if ready {
-            outbox.run_again();
-        }
-        if self.connections.router.has_streamed() {
-            outbox.wake_at(self.connections.router.next_chunk_request());
-        }
+    /// Computes the deadline of all parts but the connections.
+    fn update_deadline(&mut self) {
+        let router = &self.connections.router;
         let deadlines = [
+            router.has_streamed().then(|| router.next_chunk_request()),
             self.owner.next_deadline(),
-            self.connections.next_deadline(),
             self.exchange.next_deadline(),
             self.next_coordination(),
             self.next_rerun(),
@@ -554,25 +577,57 @@ impl Core {
             self.user_lease.next_deadline(self.clock.now.mono, &self.connections),
             self.admin.shared_users.next_deadline(self.clock.now.mono),
         ];
-        for at in deadlines.into_iter().flatten() {
+        self.deadline = Mono::earliest(deadlines);
+    }
+
+    /// Phase 7.
+    fn set_deadline(&mut self, ready: bool, outbox: &mut Outbox) {
+        // These go on when a client takes its replies, or when a peer speaks.
+        let is_restless = self.cluster.peering.is_some()
+            || self.connections.has_listeners()
+            || self.connections.router.has_streamed()
+            || self.has_coordination()
+            || self.shutdown.has_begun();
+        if ready {
+            outbox.run_again();
+        }
+        if ready || is_restless {
+            self.rests_until = Mono(0);
+        }
+        if let Some(at) = Mono::earliest([self.deadline, self.connections.next_deadline()]) {
             outbox.wake_at(at);
+            self.rests_until = self.rests_until.min(at);
         }
     }
 
     fn run_turn(&mut self, now: Now, inbox: &mut Inbox, outbox: &mut Outbox) {
         let from = self.clock.ticks.now();
-        self.begin_turn(now, inbox);
+        let has_changed = self.begin_turn(now, inbox);
         self.connections.router.keep_large_buffers(outbox);
-        self.begin_groups();
+        self.owner.pass_time(now);
+        self.is_stirred = has_changed || !self.may_rest(inbox);
+        if self.is_stirred {
+            self.rests_until = now.mono.plus_millis(REST_MILLIS_MAX);
+            self.begin_groups();
+        }
         let applied = self.clock.counter();
         self.take_in(inbox, outbox);
         let taken_in = self.clock.counter();
-        self.depart(outbox);
-        let departed = self.clock.counter();
-        let ready = self.run_groups(outbox);
-        let grouped = self.clock.counter();
+        let (mut departed, mut grouped, mut ready) = (taken_in, taken_in, false);
+        if self.is_stirred {
+            self.depart(outbox);
+            departed = self.clock.counter();
+            ready = self.run_groups(outbox);
+            grouped = self.clock.counter();
+        } else {
+            self.connections.mark_own_flights(taken_in);
+        }
         let more = self.reply(outbox);
-        self.follow_reservations();
+        if self.is_stirred {
+            self.follow_reservations();
+        } else {
+            self.connections.follow_reservations();
+        }
         let counters = &mut self.connections.router.counters;
         self.observer.sample_rates(counters, &self.clock);
         let marks = [self.clock.begun_ticks, applied, taken_in, departed, grouped, self.clock.counter()];
@@ -584,6 +639,9 @@ impl Core {
         let left = self.connections.has_follow_ups()
             || self.exchange.has_postponed()
             || !self.notes.recalls.is_empty();
+        if self.is_stirred {
+            self.update_deadline();
+        }
         self.set_deadline(ready || more || left, outbox);
         if self.tasks.is_any_ready() {
             outbox.leave_background();
@@ -608,7 +666,9 @@ impl Core {
         let stalled = self.observer.note_work(Stall::Background, begun, self.clock.counter(), &self.clock);
         self.connections.router.counters.turns_stalled += u64::from(stalled);
         self.end_if_over(outbox);
+        self.update_deadline();
         self.set_deadline(false, outbox);
+        self.rests_until = Mono(0);
         if left {
             outbox.leave_background();
         }

@@ -4,8 +4,6 @@
 //! |---|---|
 //! | `cut-without-locks` | the timestamp of a snapshot is taken while transactions commit |
 //! | `timed-out-waiter-drops-element` | a blocked pop whose attempt succeeds after its timeout replies with a null |
-//! | `read-misses-retried-write` | a read is answered although an earlier write of its connection waits for a retry |
-//! | `retried-read-sees-later-write` | a write does not wait for its connection's unanswered read of the same key |
 //! | `session-forgets-its-writes` | a session reads from a replica that lacks the session's own writes |
 //! | `session-token-ignored` | a connection reads from a replica that lacks the writes before its token |
 //! | `stale-bound-ignored` | a stale read may be a thousand times as old as its bound |

@@ -1,7 +1,7 @@
 //! Decides whether a leader can answer a read of its own core at once.
 
 use pinion_io::planted;
-use pinion_state::{Key, Read};
+use pinion_state::Key;
 
 use super::{Group, Moment};
 
@@ -50,13 +50,6 @@ impl Group {
                 checks_claims: self.has_claims(),
             }
         })
-    }
-
-    /// Whether all keys of a read [are readable](Group::is_readable).
-    pub fn may_read_keys(&mut self, visit: &Visit, read: &Read<'_>) -> bool {
-        let mut may_read = true;
-        read.for_each_key(|key| may_read = may_read && self.is_readable(visit, &key));
-        may_read
     }
 
     /// Whether the published row of a key is the one that a direct read must see.

@@ -127,7 +127,7 @@ impl Machine {
         out: &mut dyn Replies,
     ) {
         debug_assert!(at >= self.history_start());
-        let Some(pending) = self.apply.read_dyn(prepared, at, time_ms, to, out) else { return };
+        let Some(pending) = self.apply.read(prepared, at, time_ms, to, out) else { return };
         self.await_disk(pending, to, failure);
     }
 

@@ -1,12 +1,10 @@
 //! Answers the reads of this core's connections at once, without a message or a queue.
 //!
-//! The caller begins a window, prepares its reads, prefetches their rows, and answers them. It must not call anything
+//! The caller begins a window, adds the keys of its reads, prefetches their rows, and answers the reads. It must not call anything
 //! else in between. So each group checks its lease, epoch and gate once per window.
 
-use pinion_state::limits::PREFETCH_COMMANDS;
-use pinion_state::{Apply, Key, PendingRead, Prepared, Read, Replies, ReplyError, ReplyTo, Row};
+use pinion_state::{Key, PendingRead, Prefetch, Read, Reading, Reply, ReplyError, ReplyTo, Row};
 use pinion_wal::GroupId;
-use smallvec::SmallVec;
 
 use super::Groups;
 use crate::group::Visit;
@@ -23,16 +21,26 @@ pub(super) struct Visits {
     follow_writes: bool,
 }
 
-/// A read that its group can serve now.
-pub struct DirectRead<'a> {
-    prepared: Prepared<'a>,
+/// A key that its group can serve now.
+pub struct DirectKey<'a> {
+    prefetch: Prefetch<'a>,
     /// The index of its group.
     at: usize,
-    time_ms: u64,
+    /// See [`Visit`].
+    times_ms: [u64; 2],
 }
 
-/// The prepared reads of a window.
-pub type Window<'a> = SmallVec<DirectRead<'a>, PREFETCH_COMMANDS>;
+impl DirectKey<'_> {
+    /// Whether a read of this key alone would judge expiry by a time that lags.
+    #[inline]
+    #[must_use]
+    pub const fn lags(&self) -> bool {
+        self.times_ms[0] != self.times_ms[1]
+    }
+}
+
+/// The keys of a window, in the order of its reads.
+pub type Window<'a> = Vec<DirectKey<'a>>;
 
 impl Groups {
     /// Begins a window. `follows_writes` says whether its connection has writes that are not answered.
@@ -63,89 +71,90 @@ impl Groups {
         Some((at, visit))
     }
 
-    /// Adds a read that names all its keys to a window. Returns false if it would have to wait.
-    #[inline]
-    pub fn prepare_direct<'a>(
+    /// Adds a key to a window, with the member that is read of it. Returns false if its read would have to wait.
+    #[inline(always)]
+    pub fn add_direct<'a>(
         &mut self,
         (group, epoch): (GroupId, u64),
         database: u8,
-        read: Read<'a>,
+        (key, member): (Key<'a>, Option<&'a [u8]>),
         window: &mut Window<'a>,
     ) -> bool {
-        let Some((at, visit)) = self.visit(group, epoch).filter(|(_, it)| it.time_ms == it.latest_ms) else {
-            return false;
-        };
+        let Some((at, visit)) = self.visit(group, epoch) else { return false };
         let group = &mut self.members[at].group;
-        if visit.checks_keys() && !group.may_read_keys(&visit, &read) {
+        if visit.checks_keys() && !group.is_readable(&visit, &key) {
             return false;
         }
-        window.push(DirectRead {
-            prepared: group.machine.apply.prepare_in(database, read),
-            at,
-            time_ms: visit.time_ms,
-        });
+        let prefetch = group.machine.apply.prefetch(database, key, member);
+        window.push(DirectKey { prefetch, at, times_ms: [visit.time_ms, visit.latest_ms] });
         true
     }
 
     /// Prefetches the rows of a window in rounds, so that their cache misses overlap.
     #[inline]
-    pub fn prefetch_direct(&self, reads: &mut [DirectRead<'_>]) {
-        let touch = |more, read: &mut DirectRead<'_>| {
-            self.members[read.at].group.machine.apply.touch(&mut read.prepared) | more
+    pub fn prefetch_direct(&self, keys: &mut [DirectKey<'_>]) {
+        let advance = |more, key: &mut DirectKey<'_>| {
+            key.prefetch.advance(self.members[key.at].group.machine.apply.tree()) | more
         };
-        while reads.iter_mut().fold(false, touch) {}
+        while keys.iter_mut().fold(false, advance) {}
     }
 
-    /// Passes the reply of a read to `out`. If the read needs the disk, it returns a task with a snapshot of this moment.
-    #[inline]
-    pub fn read_direct(
+    /// Passes the reply of a read in one group to `out`. None of its `keys` may [lag](DirectKey::lags). If the read needs
+    /// the disk, it returns a task with a snapshot of this moment.
+    #[inline(always)]
+    pub fn read_direct<'a>(
         &self,
-        read: &DirectRead<'_>,
-        to: ReplyTo,
-        out: &mut dyn Replies,
+        (database, read): (u8, &Read<'a>),
+        keys: &[DirectKey<'a>],
+        out: impl FnMut(Reply<'_>),
     ) -> Option<PendingRead> {
-        let apply = &self.members[read.at].group.machine.apply;
-        apply.read_dyn(&read.prepared, apply.published(), read.time_ms, to, out)
+        let (first, only_key) = (&keys[0], (keys.len() == 1).then(|| &keys[0].prefetch));
+        let apply = &self.members[first.at].group.machine.apply;
+        apply.answer(
+            &Reading { read, database, only_key, at: apply.published(), time_ms: first.times_ms[0] },
+            out,
+        )
     }
 
     /// Starts such a task. A later turn replies to `to`.
-    pub fn finish_later(&self, read: &DirectRead<'_>, task: PendingRead, to: ReplyTo) {
-        self.members[read.at].group.machine.await_disk(task, to, ReplyError::Corrupt);
+    pub fn finish_later(&self, keys: &[DirectKey<'_>], task: PendingRead, to: ReplyTo) {
+        self.members[keys[0].at].group.machine.await_disk(task, to, ReplyError::Corrupt);
     }
 
-    /// Adds a read that was answered or started to the load of its group.
+    /// Passes the row of each key to `each`. No entry applies meanwhile, so the read is atomic without locks.
+    ///
+    /// Returns `None` if a row is not whole in memory, or if the groups may disagree on whether it has expired.
     #[inline]
-    pub fn count_direct(&mut self, read: &DirectRead<'_>) {
-        self.members[read.at].group.load.reads += 1;
-        self.sample_read(read.at, &read.prepared);
+    pub fn read_together(
+        &self,
+        keys: &[DirectKey<'_>],
+        mut each: impl FnMut(Option<Row<'_>>) -> Option<()>,
+    ) -> Option<()> {
+        let widen =
+            |[from, to]: [u64; 2], key: &DirectKey<'_>| [from.min(key.times_ms[0]), to.max(key.times_ms[1])];
+        let ([earliest_ms, latest_ms], mut hits) = (keys.iter().fold([u64::MAX, 0], widen), 0);
+        for key in keys {
+            let apply = &self.members[key.at].group.machine.apply;
+            let pass_on = |row: Option<Row<'_>>| match row {
+                Some(row) if row.expired(latest_ms) => None,
+                row => each(row.inspect(|_| hits += 1)),
+            };
+            apply.with_row(&key.prefetch, apply.published(), earliest_ms, pass_on).ok()??;
+        }
+        self.members[keys.first()?.at].group.machine.apply.lookups().add([keys.len() as u64 - hits, hits]);
+        Some(())
     }
 
-    /// Passes the row of each key to `each`. `groups` has the group of each key and its epoch. No entry applies
-    /// meanwhile, so the read is atomic without locks. After `None`, discard the rows.
-    pub fn read_together(
-        &mut self,
-        keys: &[Key<'_>],
-        groups: &[(GroupId, u64)],
-        database: u8,
-        each: &mut dyn FnMut(Option<Row<'_>>) -> Option<()>,
-    ) -> Option<()> {
-        let mut places = SmallVec::<usize, 16>::with_capacity(keys.len());
-        let (mut earliest_ms, mut latest_ms) = (u64::MAX, 0);
-        for (key, &(group, epoch)) in keys.iter().zip(groups) {
-            let (at, visit) = self.visit(group, epoch)?;
-            (earliest_ms, latest_ms) = (earliest_ms.min(visit.time_ms), latest_ms.max(visit.latest_ms));
-            let is_readable = !visit.checks_keys() || self.members[at].group.is_readable(&visit, key);
-            places.push(is_readable.then_some(at)?);
+    /// Adds a read that was answered or started to the load of its groups. `read` is `None` if it may have several.
+    #[inline]
+    pub fn count_direct(&mut self, read: Option<&Read<'_>>, keys: &[DirectKey<'_>]) {
+        let mut counted = 0_u64;
+        for key in keys {
+            // Beyond 64 groups on a core, a read may count in only one of two groups.
+            let bit = 1 << (key.at % u64::BITS as usize);
+            self.members[key.at].group.load.reads += u64::from(counted & bit == 0);
+            counted |= bit;
         }
-        let machines: SmallVec<&Apply, 16> =
-            places.iter().map(|&at| &self.members[at].group.machine.apply).collect();
-        Apply::read_together(keys, &machines, database, earliest_ms..=latest_ms, each)?;
-        drop(machines);
-        // The command counts once in each of its groups.
-        places.sort_unstable();
-        places.dedup();
-        places.into_iter().for_each(|at| self.members[at].group.load.reads += 1);
-        self.sample_keys(keys);
-        Some(())
+        self.sample_direct(read, keys.iter().map(|it| it.prefetch.key.bytes()));
     }
 }

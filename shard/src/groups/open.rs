@@ -236,6 +236,8 @@ impl Groups {
             halted: Vec::new(),
             rewrite_pace: super::space::RewritePace::default(),
             snapshots_taken: 0,
+            completed: 0,
+            next_clock_look: pinion_io::Mono(0),
         };
         let clock = groups.replica_health(CLOCK_GROUP);
         if !groups.env.peers.has_company()

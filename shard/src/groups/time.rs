@@ -24,6 +24,7 @@
 //! compaction had already dropped them, which differs between replicas. And a 30-second lock that
 //! was taken under the wrong time would be held for the whole offset.
 
+use crate::clock::Oracle;
 use pinion_io::Mono;
 use pinion_state::limits::{HEARTBEAT_TICKS, TICK_MS};
 use pinion_state::{CLOCK_GROUP, Control, Now};
@@ -146,6 +147,14 @@ impl Groups {
     /// Lets the oracle follow its group, and proposes the ceilings it asks for.
     pub(super) fn oversee_clock(&mut self) {
         let Some(clock) = self.position_of(CLOCK_GROUP) else { return };
+        // Without other nodes, only time changes anything here while the oracle leads and its group is idle.
+        let is_steady = !self.env.peers.has_company()
+            && !self.env.active_groups.busy.has(clock)
+            && self.oracle.as_ref().is_some_and(Oracle::leads);
+        if is_steady && self.env.now.mono < self.next_clock_look {
+            return;
+        }
+        self.next_clock_look = self.env.now.mono.plus_millis(1);
         self.measure_time(clock);
         let Some(oracle) = self.oracle.as_mut() else { return };
         let group = &mut self.members[clock].group;

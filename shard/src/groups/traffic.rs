@@ -6,8 +6,8 @@ use pinion_io::Mono;
 use pinion_io::disk::Disk;
 use pinion_state::operation::Operation;
 use pinion_state::{
-    Batch, BatchBuf, Command, CoreId, FIRST_DATA_GROUP, Identity, Key, Keyspace, Kind, List, Prepared, Read,
-    Role, SYSTEM_DATABASE,
+    Batch, BatchBuf, Command, CoreId, FIRST_DATA_GROUP, Identity, Keyspace, Kind, List, Prepared, Read, Role,
+    SYSTEM_DATABASE,
 };
 
 use super::{Groups, Options};
@@ -91,11 +91,17 @@ impl Groups {
         }
     }
 
-    /// Counts a read of keys in several groups.
-    pub(super) fn sample_keys(&mut self, keys: &[Key<'_>]) {
+    /// Counts a direct read. Without `read`, it counts as an MGET of its keys.
+    #[inline]
+    pub(super) fn sample_direct<'a>(
+        &mut self,
+        read: Option<&Read<'_>>,
+        keys: impl Iterator<Item = &'a [u8]>,
+    ) {
         if !self.sampling.sampler.skips(1) {
-            let keys = Vec::from_iter(keys.iter().map(Key::bytes));
-            self.sampling.sampler.pick(1, |_| Some(Source::Read(Read::MGet { keys: List::new(&keys) })));
+            let keys = Vec::from_iter(keys);
+            let read = read.copied().unwrap_or(Read::MGet { keys: List::new(&keys) });
+            self.sampling.sampler.pick(1, |_| Some(Source::Read(read)));
         }
     }
 

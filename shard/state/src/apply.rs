@@ -30,7 +30,6 @@ mod store;
 mod streamed;
 #[cfg(test)]
 mod tests;
-mod together;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -43,7 +42,7 @@ pub use hand_over::{Awaited, HandOverStep, ingest};
 use in_flight::InFlight;
 use pinion_io::task::Spawner;
 use pinion_lsm::{FlushPoint, Tree};
-pub(crate) use prefetch::Prefetch;
+pub use prefetch::Prefetch;
 pub use reorder_buffer::Metrics;
 use reorder_buffer::{ReorderBuffer, Retired};
 use reply_cache::{Admission, ReplyCache};
@@ -674,9 +673,12 @@ impl Apply {
     fn prefetch_operations(&self, window: &mut [Opened<'_>]) {
         let mut prefetches = [const { None }; PREFETCH_COMMANDS];
         for (opened, prefetch) in window.iter_mut().zip(&mut prefetches) {
-            if let Work::Program(Program::Operation(operation)) = opened.work {
-                *prefetch = Prefetch::of_operation(self.tree(), opened.item.env.keyspace, operation);
-                opened.only_key = prefetch.as_ref().and_then(|it| it.only_key);
+            if let Work::Program(Program::Operation(operation)) = opened.work
+                && let Some((first, is_only)) =
+                    Prefetch::of_operation(self.tree(), opened.item.env.keyspace, operation)
+            {
+                opened.only_key = is_only.then_some(first.key);
+                *prefetch = Some(first);
             }
         }
         while prefetches.iter_mut().flatten().fold(false, |any, each| each.advance(self.tree()) | any) {}

@@ -41,7 +41,8 @@ mod slot;
 pub mod snapshot;
 pub mod transaction;
 
-pub use apply::read::{PendingRead, Prepared};
+pub use apply::Prefetch;
+pub use apply::read::{PendingRead, Prepared, Reading};
 pub use apply::{Apply, Committed, Halt, HaltCause};
 pub use batch::displaced::Displaced;
 pub use batch::{Batch, BatchBuf, BatchBuilder, batches};

@@ -65,12 +65,13 @@ impl Slot {
     /// The slot of a key: of the bytes between its first `{` and the next `}` when there are any, else of the whole.
     #[must_use]
     pub fn of(key: &[u8]) -> Self {
-        Self(crc16(hash_tag(key).unwrap_or(key)) % SLOT_COUNT)
+        let hashed = if holds(key, b'{') { hash_tag(key).unwrap_or(key) } else { key };
+        Self(crc16(hashed) % SLOT_COUNT)
     }
 }
 
 /// Whether `bytes` contain `wanted`. For the short length of most keys it is faster than `contains`.
-#[inline]
+#[inline(always)]
 pub(crate) fn holds(bytes: &[u8], wanted: u8) -> bool {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     let is_in = |word: &[u8; 8]| {
@@ -78,15 +79,13 @@ pub(crate) fn holds(bytes: &[u8], wanted: u8) -> bool {
         differences.wrapping_sub(ONES) & !differences & ONES << 7 != 0
     };
     match bytes.last_chunk() {
-        Some(last) => is_in(last) || bytes.as_chunks().0.iter().any(is_in),
+        Some(last) => is_in(last) || bytes[..bytes.len() - 1].as_chunks().0.iter().any(is_in),
         None => bytes.contains(&wanted),
     }
 }
 
+#[inline(never)]
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
-    if !holds(key, b'{') {
-        return None;
-    }
     let open = key.iter().position(|&byte| byte == b'{')?;
     let rest = &key[open + 1..];
     let close = rest.iter().position(|&byte| byte == b'}')?;

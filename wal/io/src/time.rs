@@ -7,6 +7,19 @@
 pub struct Mono(pub u64);
 
 impl Mono {
+    /// The earliest of some deadlines.
+    #[inline(always)]
+    #[must_use]
+    pub fn earliest<const N: usize>(deadlines: [Option<Self>; N]) -> Option<Self> {
+        let (mut earliest, mut at) = (u64::MAX, 0);
+        // A plain loop, because it is unrolled. No turn is ever due at the end of time.
+        while at < N {
+            earliest = earliest.min(deadlines[at].map_or(u64::MAX, |deadline| deadline.0));
+            at += 1;
+        }
+        (earliest < u64::MAX).then_some(Self(earliest))
+    }
+
     /// This point plus `micros` microseconds, or the last point if the sum exceeds it.
     #[must_use]
     pub const fn plus_micros(self, micros: u64) -> Self {

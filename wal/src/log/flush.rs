@@ -446,7 +446,7 @@ impl Wal {
         let retry = self.background.retry.filter(|_| !self.background.is_busy());
         let is_paced = self.background.has_job() && self.background.pace.urgency() == Urgency::Beside;
         let quiet = is_paced.then_some(self.batching.quiet_at);
-        let next = [wait, marker, retry, quiet, self.pool_deadline()].into_iter().flatten().min();
+        let next = Mono::earliest([wait, marker, retry, quiet, self.pool_deadline()]);
         match &self.encryption {
             None => next,
             Some(encryption) => next.into_iter().chain(encryption.next_deadline(self.now)).min(),

@@ -163,7 +163,6 @@ impl<C: Collector> Context<'_, C> {
         for batch in batches.drain(..) {
             self.collector.flights().get_mut(batch.flight).timing.mark(Stage::Admit, ended);
             self.state.executor.foreign.push((self.state.core, batch.flight, true));
-            self.state.spare.give(batch.after);
         }
         let outbound_buffer = &mut self.state.outbound_buffers[usize::from(self.state.core.0)];
         outbound_buffer.batches = batches;
@@ -191,9 +190,6 @@ impl<C: Collector> Context<'_, C> {
             self.state.parked.note_batch(batch.group, finished.as_bytes());
         }
         self.owner.submit(batch.group, finished, self.collector);
-        if !batch.after.is_empty() {
-            self.execute(self.state.core, &mut Items::of(&batch.after), 0);
-        }
     }
 
     fn execute(&mut self, from: CoreId, items: &mut Items<'_>, begun: u64) {

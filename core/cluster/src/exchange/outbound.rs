@@ -1,8 +1,8 @@
 //! Collects the requests that one turn sends to one core or node.
 //!
-//! An outbound buffer holds independent reads first, then the write batches. A read that must
-//! observe a write of the same turn is stored after the batch of that write.
+//! An outbound buffer holds the reads first, then the write batches. A connection never has both outstanding.
 
+use pinion_shard::After;
 use pinion_state::operation::Operation;
 use pinion_state::{BatchBuf, BatchBuilder, Command, CoreId, Keyspace, NodeId, Origin, Read};
 use pinion_wal::GroupId;
@@ -21,22 +21,6 @@ const SEARCHED_BATCHES: usize = 8;
 /// Positions of earlier turns are dropped above this number. Groups come and go.
 const POSITIONS_MAX: usize = 1 << 15;
 
-/// The caller's earlier writes that a read must observe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum After {
-    /// Nothing.
-    Nothing,
-    /// A write of an earlier turn is not answered.
-    Earlier,
-    /// The first `position` commands of the batch that flies as `flight`, written in this turn.
-    Batch {
-        /// The flight of the batch.
-        flight: u32,
-        /// How many of its commands.
-        position: u32,
-    },
-}
-
 /// A group, with the epoch in which the sender knows it. In epoch 0 it checks only that it owns the keys.
 pub type Target = (GroupId, u64);
 
@@ -48,8 +32,6 @@ pub struct OpenBatch {
     pub flight: u32,
     /// Its commands.
     pub builder: BatchBuilder,
-    /// Reads that wait for some of its commands, as items of a message.
-    pub after: Vec<u8>,
     /// Takes the place of `builder` once the batch takes no more commands.
     pub(super) finished: Option<BatchBuf>,
 }
@@ -79,7 +61,7 @@ impl OpenBatch {
 /// Everything that one turn sends to one owner core.
 #[derive(Default)]
 pub struct OutboundBuffer {
-    /// Reads that wait for no batch of this turn, as items of a message.
+    /// The reads, as items of a message.
     pub reads: Vec<u8>,
     /// The flight of all reads in this buffer.
     pub read_flight: Option<u32>,
@@ -182,8 +164,8 @@ impl OutboundBuffer {
 
     /// Adds a batch that takes no more commands. Its recipients wait in `flight`.
     pub(super) fn push_finished(&mut self, group: GroupId, flight: u32, batch: BatchBuf) {
-        let (builder, after) = (BatchBuilder::reuse(Vec::new()), Vec::new());
-        self.push_batch(OpenBatch { group, flight, builder, after, finished: Some(batch) });
+        let builder = BatchBuilder::reuse(Vec::new());
+        self.push_batch(OpenBatch { group, flight, builder, finished: Some(batch) });
     }
 
     /// Returns its position.
@@ -244,7 +226,7 @@ impl OutboundBuffer {
             let mut buffer = spare.take();
             buffer.reserve(self.expected_bytes.clamp(BATCH_BYTES_FIRST, SPARE_BUFFER_BYTES_MAX));
             let builder = BatchBuilder::reuse(buffer).in_keyspace(keyspace).in_epoch(epoch);
-            self.push_batch(OpenBatch { group, flight, builder, after: spare.take(), finished: None })
+            self.push_batch(OpenBatch { group, flight, builder, finished: None })
         });
         &mut self.batches[place]
     }
@@ -260,19 +242,7 @@ impl OutboundBuffer {
     ) -> (u32, u32) {
         let flight = *self.read_flight.get_or_insert_with(|| flights.start(None));
         let index = flights.join(flight, waiter);
-        let (items, after) = match after {
-            After::Nothing => (&mut self.reads, pinion_shard::After::Nothing),
-            After::Earlier => (&mut self.reads, pinion_shard::After::Proposed),
-            After::Batch { flight, position } => {
-                let is_it = |at: &usize| self.batches[*at].flight == flight;
-                let at =
-                    self.last_batch(target.0).filter(is_it).or_else(|| (0..self.batches.len()).find(is_it));
-                let batch =
-                    &mut self.batches[at.expect("a write of this turn stands in a batch of this turn")];
-                (&mut batch.after, pinion_shard::After::Batch { position })
-            }
-        };
-        message::put_read(items, target, (flight, index), after, read);
+        message::put_read(&mut self.reads, target, (flight, index), after, read);
         (flight, index)
     }
 
@@ -296,9 +266,8 @@ impl OutboundBuffer {
         for mut batch in self.batches.drain(..) {
             let bytes = batch.finish(node, core);
             message::put_batch(out, batch.group, bytes.as_bytes());
-            out.extend_from_slice(&batch.after);
+
             spare.give(bytes.into_bytes());
-            spare.give(batch.after);
         }
         out.extend(std::mem::take(&mut self.parking));
         self.parked_flights.clear();
@@ -307,10 +276,9 @@ impl OutboundBuffer {
 
 #[cfg(test)]
 mod tests {
-    use pinion_state::{Batch, Expire, Key, REDIS_KEYSPACE, SetWhen};
+    use pinion_state::{Expire, Key, SetWhen};
 
     use super::*;
-    use crate::exchange::message::{Item, Message};
 
     #[test]
     fn spare_buffers_are_bounded_by_their_capacity() {
@@ -357,51 +325,5 @@ mod tests {
             }
             outbound_buffer.into_message(&mut Vec::new(), NodeId(1), CoreId(0), &mut spare);
         }
-    }
-
-    #[test]
-    fn a_read_stands_behind_the_batch_it_waits_for() {
-        let (mut outbound_buffer, mut flights, mut spare) =
-            (OutboundBuffer::default(), Flights::default(), Spare::default());
-        let (group, key) = ((GroupId(16), 1), Key::new(b"k"));
-        let set =
-            |value| Command::Set { key, value, when: SetWhen::Always, expire: Expire::Clear, get: false };
-        let get = Read::Get { key };
-        let first = outbound_buffer.push_write(
-            (group, REDIS_KEYSPACE),
-            &set(b"1"),
-            2,
-            0_u32,
-            &mut flights,
-            &mut spare,
-        );
-        let after = After::Batch { flight: first.flight, position: first.position };
-        outbound_buffer.push_read(group, &get, after, 1_u32, &mut flights);
-        let second = outbound_buffer.push_write(
-            (group, REDIS_KEYSPACE),
-            &set(b"2"),
-            2,
-            2_u32,
-            &mut flights,
-            &mut spare,
-        );
-        assert_eq!((second.flight, second.position), (first.flight, 2));
-        outbound_buffer.push_read(group, &get, After::Earlier, 3_u32, &mut flights);
-        assert_eq!(outbound_buffer.flights().count(), 2);
-
-        let mut bytes = Vec::new();
-        outbound_buffer.into_message(&mut bytes, NodeId(1), CoreId(0), &mut spare);
-        let Message::Requests(items) = Message::open(&bytes) else { panic!("not requests") };
-        let order: Vec<_> = items
-            .map(|item| match item {
-                Item::Read { after, index, .. } => format!("{after:?} {index}"),
-                Item::Batch { bytes, .. } => {
-                    format!("{}", Batch::split(bytes).expect("it was just encoded").0.header.count)
-                }
-                other => panic!("{other:?} is no request"),
-            })
-            .collect();
-        assert_eq!(order, ["Proposed 1", "2", "Batch { position: 1 } 0"]);
-        assert!(outbound_buffer.is_empty());
     }
 }

@@ -12,6 +12,7 @@
 
 mod queues;
 
+use pinion_shard::After;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pinion_io::Mono;
@@ -24,7 +25,7 @@ use pinion_wal::{GroupId, Term};
 use queues::{Queues, Requester, State};
 
 use super::flight::{Flights, Recipient};
-use super::outbound::After;
+
 use super::{Collector, Context, Exchange, message};
 use crate::routing::Cluster;
 use crate::routing::route::{Route, Routes};
@@ -417,7 +418,7 @@ impl<C: Collector> Context<'_, C> {
                         0 => read,
                         database => read.in_database(database, &mut buffer),
                     };
-                    outbound_buffer.push_read((group, 0), &read, After::Earlier, recipient, flights);
+                    outbound_buffer.push_read((group, 0), &read, After::Proposed, recipient, flights);
                 }
             }
         }

@@ -11,7 +11,7 @@ use pinion_wal::{GroupId, Wal};
 use rustc_hash::FxHashSet;
 
 use super::flight::{Flights, Recipient};
-use super::outbound::{OutboundBuffer, Target, Written};
+use super::outbound::{OutboundBuffer, Target};
 use super::{Collector, Context, Exchange};
 
 /// The most that a write adds to a round besides its arguments. It may begin a batch and an entry.
@@ -88,7 +88,7 @@ impl Exchange {
         write: &Program<'_>,
         recipient: W,
         flights: &mut Flights<W>,
-    ) -> Written {
+    ) {
         let Self { round: Round { buffer, bytes, .. }, spare, .. } = self;
         let written = match write {
             // The round is far smaller than a batch, unless this is its only write.
@@ -100,7 +100,6 @@ impl Exchange {
         };
         *bytes +=
             written.bytes + if written.position == 1 { HEADER_BYTES + Wal::ENTRY_OVERHEAD_BYTES } else { 0 };
-        written
     }
 }
 
@@ -138,7 +137,7 @@ impl<C: Collector> Context<'_, C> {
         round.buffer.expected_bytes = std::mem::take(&mut round.bytes) * 5 / 4 / round.buffer.batches.len();
         let parsed = self.clock.counter();
         self.spin_if_planted(parsed);
-        let Exchange { round, node, core, spare, parked, executor, .. } = self.state;
+        let Exchange { round, node, core, parked, executor, .. } = self.state;
         let first = executor.foreign.len();
         for mut batch in round.buffer.batches.drain(..) {
             self.collector.counters().batches += 1;
@@ -146,7 +145,6 @@ impl<C: Collector> Context<'_, C> {
             parked.note_batch(batch.group, finished.as_bytes());
             round.finished.push((batch.group, finished));
             executor.foreign.push((*core, batch.flight, true));
-            spare.give(batch.after);
         }
         let marks = [(Stage::Parse, parsed), (Stage::Route, parsed), (Stage::Admit, self.clock.counter())];
         for &(_, flight, _) in &executor.foreign[first..] {

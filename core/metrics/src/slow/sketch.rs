@@ -18,7 +18,7 @@ use pinion_protocol::resp::{Arguments, Limits, Next, Parser, Request};
 pub const BYTES_MAX: usize = 512;
 /// Requests of counted arguments up to this length are kept as they came until their replies leave, secrets included.
 const DRAFT_BYTES_MAX: usize = 256;
-/// Begins a draft that is a sketch already; one that is not begins with a star.
+/// Begins a draft that is a sketch already, before its length in 2 bytes. Any other draft begins with a star.
 const SKETCHED: u8 = 0;
 /// Arguments that are shown.
 const ARGUMENTS_MAX: usize = 32;
@@ -78,16 +78,39 @@ impl Secrets {
     }
 }
 
-/// Hands what is kept of a request until its reply leaves to `put`; answers how many bytes that is. Few requests are ever
-/// shown: a short one is kept as it came, which takes one copy.
+/// Appends what is kept of a request until its reply leaves. Few requests are ever shown, so a short one is kept as it
+/// came, which takes one copy.
 #[inline]
-pub fn draft(command: CommandId, request: &Request<'_>, mut put: impl FnMut(&[u8])) -> usize {
-    if let Some(bytes) = request.counted_bytes().filter(|bytes| bytes.len() <= DRAFT_BYTES_MAX) {
-        put(bytes);
-        return bytes.len();
+pub fn draft(command: CommandId, request: &Request<'_>, out: &mut Vec<u8>) {
+    match request.counted_bytes().filter(|bytes| bytes.len() <= DRAFT_BYTES_MAX) {
+        Some(bytes) => out.extend_from_slice(bytes),
+        None => draft_sketch(command, request, out),
     }
-    put(&[SKETCHED]);
-    1 + write(command, request, put)
+}
+
+#[inline(never)]
+fn draft_sketch(command: CommandId, request: &Request<'_>, out: &mut Vec<u8>) {
+    let at = out.len();
+    out.extend_from_slice(&[SKETCHED, 0, 0]);
+    let len = write(command, request, |bytes| out.extend_from_slice(bytes)) as u16;
+    out[at + 1..at + 3].copy_from_slice(&len.to_le_bytes());
+}
+
+const DRAFT_LIMITS: Limits = Limits { authenticated: true, bulk_bytes_max: 1 << 10 };
+
+/// Splits consecutive results of [`draft`].
+pub fn drafts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut arguments = Arguments::default();
+    std::iter::from_fn(move || {
+        let len = match bytes {
+            [SKETCHED, low, high, ..] => 3 + usize::from(u16::from_le_bytes([*low, *high])),
+            _ => match Parser::new().next(bytes, &mut arguments, &DRAFT_LIMITS) {
+                Next::Request { consumed, .. } => consumed,
+                _ => return None,
+            },
+        };
+        bytes.split_off(..len)
+    })
 }
 
 /// The sketch of what [`draft`] kept; nothing, if it kept nothing.
@@ -96,11 +119,10 @@ pub fn finish(draft: &[u8]) -> Vec<u8> {
     let mut sketch = Vec::with_capacity(draft.len());
     match draft.split_first() {
         None => {}
-        Some((&SKETCHED, written)) => sketch.extend_from_slice(written),
+        Some((&SKETCHED, written)) => sketch.extend_from_slice(&written[2..]),
         Some(_) => {
-            let limits = Limits { authenticated: true, bulk_bytes_max: 1 << 10 };
             let mut arguments = Arguments::new();
-            if let Next::Request { request, .. } = Parser::new().next(draft, &mut arguments, &limits)
+            if let Next::Request { request, .. } = Parser::new().next(draft, &mut arguments, &DRAFT_LIMITS)
                 && let Some(command) = lookup(request.name())
             {
                 write(command, &request, |bytes| sketch.extend_from_slice(bytes));
@@ -212,8 +234,9 @@ mod tests {
                 let next = Parser::default().next(line.as_bytes(), &mut arguments, &limits);
                 let Next::Request { request, .. } = next else { panic!("{line} is a request") };
                 let command = lookup(request.name()).expect("a command of the table");
-                let written = draft(command, &request, |bytes| kept.extend_from_slice(bytes));
-                assert!(written == kept.len() && written <= 1 + BYTES_MAX);
+                draft(command, &request, &mut kept);
+                assert!(kept.len() <= 3 + BYTES_MAX);
+                assert_eq!(Vec::from_iter(drafts(&kept.repeat(3))), [&kept; 3]);
                 let mut sketch = Vec::new();
                 write(command, &request, |bytes| sketch.extend_from_slice(bytes));
                 assert_eq!(finish(&kept), sketch, "{line}");

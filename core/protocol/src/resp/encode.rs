@@ -190,7 +190,7 @@ impl<'a> Encoder<'a> {
         self.out.extend_from_slice(encoded);
     }
 
-    #[inline]
+    #[inline(always)]
     fn tagged(&mut self, tag: u8, value: i64) {
         if (0..10).contains(&value) {
             self.out.extend_from_slice(&[tag, b'0' + value as u8, b'\r', b'\n']);
@@ -204,6 +204,11 @@ impl<'a> Encoder<'a> {
                 _ => self.out.extend_from_slice(&[tag, hundreds, tens, ones, b'\r', b'\n']),
             };
         }
+        self.tagged_long(tag, value);
+    }
+
+    #[inline(never)]
+    fn tagged_long(&mut self, tag: u8, value: i64) {
         self.out.push(tag);
         self.out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
         self.end();

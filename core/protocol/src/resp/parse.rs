@@ -81,7 +81,7 @@ impl Parser {
     }
 
     /// The next request in `bytes`, which start where the last answer said they were consumed.
-    #[inline]
+    #[inline(always)]
     pub fn next<'a>(&mut self, bytes: &'a [u8], arguments: &'a mut Arguments, limits: &Limits) -> Next<'a> {
         let mut skipped = 0;
         loop {

@@ -15,7 +15,6 @@ use pinion_runtime::ConnId;
 
 use super::Context;
 use super::shared_users::Change;
-use crate::connection::Flow;
 use crate::connection::gathering::Report;
 use crate::settings::Settings;
 
@@ -93,7 +92,7 @@ fn pairs(request: &Request<'_>) -> Vec<(String, String)> {
 }
 
 impl Context<'_> {
-    pub fn local(&mut self, conn: ConnId, command: CommandId, local: Local, request: Request<'_>) -> Flow {
+    pub fn local(&mut self, conn: ConnId, command: CommandId, local: Local, request: Request<'_>) {
         if local == Local::ConfigSet && sets(&request, &TLS_FILES) {
             if sets(&request, &["requirepass"]) {
                 // Only the hash of a password may pass between threads.
@@ -101,12 +100,7 @@ impl Context<'_> {
             } else {
                 self.blocking_job(conn, command, BlockingJob::SetConfig(pairs(&request)));
             }
-            return Flow::Next;
-        }
-        // Earlier writes of the connection must publish their events under the old value.
-        let sets_events = local == Local::ConfigSet && sets(&request, &[NOTIFY_KEYSPACE_EVENTS]);
-        if self.must_wait(conn, local) || sets_events && self.connections.is_owed(conn) {
-            return Flow::Wait;
+            return;
         }
         if local == Local::Reset {
             self.connections.end_subscriptions(conn);
@@ -123,7 +117,7 @@ impl Context<'_> {
             self.refresh_users();
             if let Some(change) = shared_change {
                 self.change_shared_users(conn, command, change);
-            } else if sets_events {
+            } else if sets(&request, &[NOTIFY_KEYSPACE_EVENTS]) {
                 self.bus().confirm_settings(conn);
             } else {
                 self.ask_cores(conn, command, Report::Done, Subject::Look, &[]);
@@ -143,7 +137,6 @@ impl Context<'_> {
         if done == Done::Close {
             self.connections.drain(conn);
         }
-        Flow::Next
     }
 
     /// Carries out the `requirepass` of a CONFIG SET, or returns the change that the cluster must make instead.
@@ -184,10 +177,5 @@ impl Context<'_> {
             self.note_denial(conn, Reason::Auth, request.name(), Some(&username));
         }
         done
-    }
-
-    /// What changes how replies look waits until every earlier reply has left.
-    fn must_wait(&self, conn: ConnId, local: Local) -> bool {
-        matches!(local, Local::Hello | Local::Reset) && self.connections.is_owed(conn)
     }
 }

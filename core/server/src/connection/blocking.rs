@@ -15,11 +15,11 @@ use pinion_io::Mono;
 use pinion_protocol::resp::Encoder;
 use pinion_runtime::ConnId;
 
+use super::Connections;
 use super::clients::Pause;
-use super::conn::Halt;
+use super::conn::WaitReason;
 use super::parked::End;
 use super::wait::Census;
-use super::{Connections, Flow};
 
 /// The answer to WAIT or WAITAOF when so many replicas have a write, or to DEBUG SLEEP.
 fn waited(command: Label, copies: Option<i64>, encoder: &mut Encoder<'_>) {
@@ -64,47 +64,41 @@ impl Connections {
         self.resume_paused();
     }
 
-    /// Holds the next command of a client back until [`Connections::resume_paused`].
-    pub fn pause_client(&mut self, conn: ConnId) -> Flow {
-        self.halt(conn, Halt::Paused);
-        Flow::Wait
-    }
-
     /// Dispatches the command of one client again, if it is held back.
     pub fn resume_client(&mut self, conn: ConnId) {
-        if self.router.conns.get(conn).is_some_and(|connection| connection.halt == Some(Halt::Paused)) {
+        if self.router.conns.get(conn).is_some_and(|connection| connection.waits == Some(WaitReason::Paused))
+        {
             self.go_on(conn);
         }
     }
 
     /// Dispatches the held commands again. Those that still must wait are held back again.
     pub fn resume_paused(&mut self) {
-        let held = self.router.conns.iter().filter(|conn| conn.halt == Some(Halt::Paused));
+        let held = self.router.conns.iter().filter(|conn| conn.waits == Some(WaitReason::Paused));
         for conn in held.map(|conn| conn.id).collect::<Vec<_>>() {
             self.go_on(conn);
         }
     }
 
-    /// What becomes of a command that is not carried out now: it waits for the end of a pause and is resolved again then,
-    /// or a monitor has sent it. A pause does not concern monitors.
+    /// Lets a command wait for the end of a pause. Returns the error of one that a monitor may not send.
     #[cold]
-    pub fn hold_back(&mut self, conn: ConnId, command: CommandId, action: &Action<'_>) -> Option<Flow> {
+    pub fn hold_back(
+        &self,
+        conn: ConnId,
+        command: CommandId,
+        action: &Action<'_>,
+    ) -> Result<Option<CommandError<'static>>, WaitReason> {
         if self.is_monitor(conn) {
-            if command.spec().kind() == Kind::Local
-                && !matches!(
+            let uses_keys = command.spec().kind() != Kind::Local
+                || matches!(
                     action,
                     Action::Operation(_) | Action::Script(_) | Action::Snapshot(_) | Action::Resources
-                )
-            {
-                return None;
-            }
-            if let Some(connection) = self.router.conns.get_mut(conn) {
-                connection.begin(Label::of_command(command).rejected());
-            }
-            self.refuse(conn, &CommandError::Text("ERR Replica can't interact with the keyspace"));
-            return Some(Flow::Next);
+                );
+            return Ok(
+                uses_keys.then_some(CommandError::Text("ERR Replica can't interact with the keyspace"))
+            );
         }
-        let pause = self.blocked.pause?;
+        let Some(pause) = self.blocked.pause else { return Ok(None) };
         // Login commands run too, so that a new client can end the pause.
         let may_end_it =
             matches!(action, Action::Clients(ClientAsk::Unpause)) || command.spec().has_flag("no_auth");
@@ -117,10 +111,7 @@ impl Connections {
             Action::Script(ask) => ask.writes(),
             _ => command.spec().kind() == Kind::Write,
         };
-        if may_end_it || (pause.writes_only && !writes) {
-            return None;
-        }
-        Some(self.pause_client(conn))
+        if may_end_it || (pause.writes_only && !writes) { Ok(None) } else { Err(WaitReason::Paused) }
     }
 
     /// WAIT: what was written before is answered before, and then has the copies of a majority; for more the leaders are asked.
@@ -149,7 +140,7 @@ impl Connections {
     }
 
     fn await_end(&mut self, conn: ConnId, place: SequenceNumber, until: Option<Mono>, asleep: bool) {
-        self.halt(conn, Halt::Awaits { place, until, asleep });
+        self.halt(conn, WaitReason::Awaits { place, until, asleep });
         self.blocked.awaiting.extend(until.map(|until| (until, conn)));
     }
 
@@ -165,8 +156,8 @@ impl Connections {
     /// Answers a client that is in WAIT or DEBUG SLEEP, and lets it go on. Answers whether it was.
     fn end_wait(&mut self, conn: ConnId, reply: impl FnOnce(Label, Option<i64>, &mut Encoder<'_>)) -> bool {
         let copies = self.blocked.census.leave(conn).max(self.blocked.quorum_copies);
-        let halt = self.router.conns.get(conn).and_then(|it| Some((it.halt?, it.session.last)));
-        let Some((Halt::Awaits { place, until, asleep }, command)) = halt else { return false };
+        let halt = self.router.conns.get(conn).and_then(|it| Some((it.waits?, it.session.last)));
+        let Some((WaitReason::Awaits { place, until, asleep }, command)) = halt else { return false };
         if let Some(until) = until {
             self.blocked.awaiting.remove(&(until, conn));
         }
@@ -207,23 +198,26 @@ impl Connections {
         pause.into_iter().chain(wait).chain(self.blocked.census.next_round()).min()
     }
 
-    pub(super) fn halt(&mut self, conn: ConnId, halt: Halt) {
+    pub(super) fn halt(&mut self, conn: ConnId, reason: WaitReason) {
         if let Some(connection) = self.router.conns.get_mut(conn) {
-            assert_eq!(connection.halt, None, "a client that waits has sent another command");
-            connection.halt = Some(halt);
+            assert_eq!(connection.waits, None, "a client that waits has sent another command");
+            connection.waits = Some(reason);
             self.router.counters.clients_blocked += 1;
         }
     }
 
     pub(super) fn go_on(&mut self, conn: ConnId) {
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
-        if connection.halt.take().is_none() {
+        if !connection.is_blocked() {
             return;
         }
+        let is_paused = connection.waits == Some(WaitReason::Paused);
+        let reason = if is_paused { WaitReason::EarlierReplies } else { WaitReason::Capacity };
+        connection.waits = connection.is_stalled().then_some(reason);
         self.router.counters.clients_blocked -= 1;
         // A command that was held back on request does not count as slow.
         connection.arrivals.begin(self.begun_ticks);
-        if connection.stalled {
+        if connection.is_stalled() {
             self.queue(conn);
         }
         self.router.list(conn);

@@ -33,10 +33,11 @@ mod socket_waits;
 mod table;
 pub(crate) mod takes;
 
+use pinion_command::CommandId;
+use pinion_protocol::resp::Request;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::waiter::SequenceNumber;
 
 pub use arrivals::Arrivals;
@@ -99,12 +100,16 @@ pub enum Monitoring {
     Yes,
 }
 
-/// Why nothing more of a connection is carried out until something else happens.
+/// Why the next command of a connection is not parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Halt {
-    /// Its next command waits for the end of CLIENT PAUSE.
+pub enum WaitReason {
+    /// The connection has reached a limit on its replies, or the turn has used its budget.
+    Capacity,
+    /// All earlier replies must leave first.
+    EarlierReplies,
+    /// CLIENT PAUSE is in force, or this node must first hear from another.
     Paused,
-    /// It is in WAIT, or in DEBUG SLEEP.
+    /// The client is in WAIT, or in DEBUG SLEEP.
     Awaits {
         /// The place of the reply.
         place: SequenceNumber,
@@ -113,7 +118,7 @@ pub enum Halt {
         /// Whether it only sleeps.
         asleep: bool,
     },
-    /// It is in a blocking command, such as BLPOP.
+    /// The client is in a blocking command, such as BLPOP.
     Parked,
 }
 
@@ -124,18 +129,6 @@ pub struct Arrears {
     pub since: Mono,
     /// What it had left untaken then, or at a later excuse.
     pub bytes: usize,
-}
-
-/// The last write of a connection to a group that is not answered yet.
-#[derive(Clone, Copy, Debug)]
-struct Written {
-    group: GroupId,
-    /// Writes there without an answer.
-    unanswered: u32,
-    /// The last one's flight and how many commands its batch had with it; of the turn in which it was written.
-    turn: u64,
-    flight: u32,
-    position: u32,
 }
 
 /// One client connection: its unparsed input, its pending replies and its unsent output.
@@ -197,23 +190,18 @@ pub struct Connection {
     pub cut: bool,
     /// Whether the peer will send no more.
     pub ended: bool,
-    /// Whether `input` holds commands that must wait.
-    pub stalled: bool,
+    /// Why its next command is not parsed, if it is not.
+    pub waits: Option<WaitReason>,
     /// Whether it stands in the backlog of its core.
     pub in_backlog: bool,
     /// Whether it stands in the line of those that go on next.
     pub queued: bool,
-    /// Whether they wait until everything owed has left.
-    pub barrier: bool,
     /// Whether it is shown what all clients send.
     pub monitoring: Monitoring,
-    /// Why nothing more of it is carried out, if so.
-    pub halt: Option<Halt>,
     /// Whether it stands in the list of connections to be settled at the end of this turn.
     pub listed: bool,
     /// The [lanes](lane) of all groups that it ever wrote to.
     pub lanes: u64,
-    written: Vec<Written>,
     /// Its unanswered reads, on a member of a cluster.
     pub(crate) reads: PendingReads,
     /// Set while its reads may go to replicas.
@@ -300,15 +288,15 @@ impl Connection {
             suspected: false,
             cut: false,
             ended: false,
-            stalled: false,
+            waits: None,
             in_backlog: false,
             queued: false,
-            barrier: false,
+
             monitoring: Monitoring::No,
-            halt: None,
+
             listed: false,
             lanes: 0,
-            written: Vec::new(),
+
             reads: PendingReads::default(),
             replica_reads: None,
             transaction: None,
@@ -326,11 +314,23 @@ impl Connection {
         self.session.client.protocol
     }
 
+    /// Whether `input` holds commands that must wait.
+    #[must_use]
+    pub const fn is_stalled(&self) -> bool {
+        self.waits.is_some() && !self.input.is_empty()
+    }
+
+    /// Whether it counts as a blocked client. Replies alone do not end such a wait.
+    #[must_use]
+    pub const fn is_blocked(&self) -> bool {
+        matches!(self.waits, Some(WaitReason::Paused | WaitReason::Awaits { .. } | WaitReason::Parked))
+    }
+
     /// Whether another command may be taken in now.
     #[must_use]
     pub fn may_parse(&self, crowded: bool) -> bool {
         self.phase == Phase::Open
-            && self.halt.is_none()
+            && self.waits.is_none()
             && self.ring.len() < pending_max(crowded)
             && !self.awaits_first()
             && self.expected_bytes() < self.unsent_max(crowded)
@@ -355,19 +355,22 @@ impl Connection {
     /// Whether commands that had to wait may be parsed now.
     #[must_use]
     pub fn may_go_on(&self, crowded: bool) -> bool {
-        self.halt.is_none() && if self.barrier { self.ring.is_empty() } else { self.may_resume(crowded) }
+        match self.waits {
+            Some(WaitReason::Capacity) => self.may_resume(crowded),
+            Some(WaitReason::EarlierReplies) => self.ring.is_empty(),
+            _ => false,
+        }
     }
 
     /// Whether nothing more shall be received for now. The end of a client that waits shall be noticed, as long as little
     /// has come from it.
     #[must_use]
     pub fn must_pause(&self, crowded: bool) -> bool {
-        let ahead_bytes_max = match self.halt {
-            Some(_) => Some(HALTED_INPUT_BYTES_MAX),
-            None => (self.queued || !crowded).then_some(AHEAD_INPUT_BYTES_MAX),
+        let ahead_bytes_max = match self.is_blocked() {
+            true => Some(HALTED_INPUT_BYTES_MAX),
+            false => (self.queued || !crowded).then_some(AHEAD_INPUT_BYTES_MAX),
         };
-        ahead_bytes_max.is_none_or(|most| self.input.len() > most)
-            && (self.stalled || !self.may_parse(crowded))
+        ahead_bytes_max.is_none_or(|most| self.input.len() > most) && !self.may_parse(crowded)
     }
 
     /// Whether it waits for a client that has gone to take replies.
@@ -408,6 +411,16 @@ impl Connection {
         self.ring.begin(label);
         let answered = self.session.client.replies.take_next();
         self.ring.mute(!answered);
+    }
+
+    /// The same for a command that has been resolved. The slow log may need its arguments.
+    #[inline(always)]
+    pub(crate) fn begin_command(&mut self, command: CommandId, request: &Request<'_>, keeps_arguments: bool) {
+        self.session.last = Label::of(command, request);
+        self.begin(self.session.last);
+        if keeps_arguments {
+            self.ring.sketch(command, request);
+        }
     }
 
     /// The bytes of its unparsed input and of its transaction.
@@ -482,43 +495,17 @@ impl Connection {
         if self.ring.expect(bytes) { bytes } else { 0 }
     }
 
-    /// Notes a write: command number `position - 1` of the batch that flies as `flight`.
-    pub fn wrote(&mut self, group: GroupId, turn: u64, flight: u32, position: u32) {
+    /// Notes that its newest command writes to `group`.
+    #[inline]
+    pub fn wrote(&mut self, group: GroupId) {
         self.lanes |= lane(group);
-        match self.written.iter_mut().find(|written| written.group == group) {
-            Some(written) => {
-                let unanswered = written.unanswered + 1;
-                *written = Written { group, unanswered, turn, flight, position };
-            }
-            None => self.written.push(Written { group, unanswered: 1, turn, flight, position }),
-        }
-    }
-
-    /// Notes that a write to `group` was answered.
-    pub fn write_answered(&mut self, group: GroupId) {
-        let Some(index) = self.written.iter().position(|written| written.group == group) else { return };
-        self.written[index].unanswered -= 1;
-        if self.written[index].unanswered == 0 {
-            self.written.swap_remove(index);
-        }
+        self.ring.note_write();
     }
 
     /// Whether a write is not answered yet.
     #[must_use]
     pub const fn awaits_writes(&self) -> bool {
-        !self.written.is_empty()
-    }
-
-    /// What a read of `group` must wait for, so that it sees this connection's earlier writes there.
-    #[must_use]
-    pub fn read_after(&self, group: GroupId, turn: u64) -> After {
-        match self.written.iter().find(|written| written.group == group) {
-            None => After::Nothing,
-            Some(written) if written.turn == turn => {
-                After::Batch { flight: written.flight, position: written.position }
-            }
-            Some(_) => After::Earlier,
-        }
+        self.ring.awaits_writes()
     }
 
     /// What must hold.
@@ -527,7 +514,7 @@ impl Connection {
     /// When it does not.
     pub fn check(&self) {
         self.ring.check();
-        assert!(self.written.iter().all(|written| written.unanswered > 0));
+
         assert!(self.excused_bytes <= self.unsent_bytes);
         assert!(self.awaited_long_bytes <= self.ring.awaited().filter(|&bytes| bytes >= LONG_BYTES).sum());
         assert!(!(self.paused && self.is_on_probation()), "probation keeps a client from sending");
@@ -537,36 +524,4 @@ impl Connection {
 
 const fn pending_max(crowded: bool) -> usize {
     if crowded { PENDING_REPLIES_CROWDED } else { PENDING_REPLIES_MAX }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::{Ipv4Addr, SocketAddr};
-
-    use pinion_command::Client;
-    use pinion_command::acl::Users;
-
-    use super::*;
-
-    fn connection() -> Connection {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1)).into();
-        let client = Client::new(1, &Users::default());
-        Connection::new(ConnId { slot: 0, generation: 0 }, Session::new(client, address, address, 0))
-    }
-
-    #[test]
-    fn a_read_waits_for_the_last_write_of_its_group() {
-        let mut conn = connection();
-        let (a, b) = (GroupId(16), GroupId(17));
-        assert_eq!(conn.read_after(a, 1), After::Nothing);
-        conn.wrote(a, 1, 5, 1);
-        conn.wrote(a, 1, 5, 4);
-        assert_eq!(conn.read_after(a, 1), After::Batch { flight: 5, position: 4 });
-        assert_eq!(conn.read_after(b, 1), After::Nothing);
-        assert_eq!(conn.read_after(a, 2), After::Earlier);
-        conn.write_answered(a);
-        assert_eq!(conn.read_after(a, 2), After::Earlier);
-        conn.write_answered(a);
-        assert_eq!(conn.read_after(a, 2), After::Nothing);
-    }
 }

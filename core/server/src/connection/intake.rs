@@ -4,6 +4,7 @@
 //! incomplete or must wait. A connection waits when it reaches one of its own limits or the
 //! [per-turn budget](super::portion), and resumes in first-in, first-out order.
 
+use super::conn::WaitReason;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -27,15 +28,6 @@ const ARENA_INPUT_BYTES_MAX: usize = 32 << 10;
 /// The line for long replies is stuck once it has stood still for this many milliseconds.
 const LONG_LINE_WAIT_MS: u64 = 250;
 
-/// What the parser does after a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flow {
-    /// Parse the next command.
-    Next,
-    /// Parse this command again after all earlier replies of the connection were sent.
-    Wait,
-}
-
 /// The most commands that are parsed before the first of them runs.
 pub const WINDOW_COMMANDS: usize = 16;
 
@@ -46,8 +38,8 @@ pub type Arena = [Arguments; WINDOW_COMMANDS];
 pub enum Progress {
     /// More commands may follow.
     Next(usize),
-    /// The next command waits until all earlier replies of the connection were sent.
-    Wait(usize),
+    /// The next command waits.
+    Wait(usize, WaitReason),
     /// The next command needs at least `need` bytes.
     Incomplete {
         at: usize,
@@ -146,7 +138,7 @@ pub fn receive(server: &mut impl Server, conn: ConnId, bytes: &[u8], ticks: u64)
     } else {
         connection
     };
-    if connection.stalled {
+    if connection.is_stalled() {
         connection.arrivals.came_behind(connection.input.len(), ticks);
         connection.input.extend_from_slice(bytes);
         conns.router.counters.input_held_bytes += bytes.len() as u64;
@@ -228,7 +220,7 @@ fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arena: &mut 
             return at;
         }
         if !connection.may_parse(crowded) {
-            return conns.stall(conn, at);
+            return conns.stall(conn, at, WaitReason::Capacity);
         }
         let is_full = if connection.asks_for_long() {
             // A new request does not overtake the connections that are waiting.
@@ -239,17 +231,11 @@ fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arena: &mut 
         };
         if is_full {
             conns.queue(conn);
-            return conns.stall(conn, at);
+            return conns.stall(conn, at, WaitReason::Capacity);
         }
         match server.run_window(conn, bytes, at, arena) {
             Progress::Next(end) => at = end,
-            Progress::Wait(at) => {
-                let conns = server.connections();
-                if let Some(connection) = conns.router.conns.get_mut(conn) {
-                    connection.barrier = true;
-                }
-                return conns.stall(conn, at);
-            }
+            Progress::Wait(at, reason) => return server.connections().stall(conn, at, reason),
             Progress::Incomplete { at, need } => {
                 if let Some(connection) = server.connections().router.conns.get_mut(conn) {
                     connection.input_need = need;
@@ -313,11 +299,10 @@ fn resume(server: &mut impl Server, conn: ConnId) {
     conns.intake.was_crowded |= crowded;
     let Some(connection) = conns.router.conns.get_mut(conn) else { return };
     connection.queued = false;
-    if connection.phase != Phase::Open || !connection.stalled || !connection.may_go_on(crowded) {
+    if connection.phase != Phase::Open || !connection.may_go_on(crowded) {
         return;
     }
-    connection.stalled = false;
-    if std::mem::take(&mut connection.barrier) {
+    if connection.waits.take() == Some(WaitReason::EarlierReplies) {
         connection.window_bytes = connection.input_bytes();
     } else if connection.window_bytes > conns.intake.window_bytes_max && conns.end_window(conn) {
         return;
@@ -330,10 +315,13 @@ fn resume(server: &mut impl Server, conn: ConnId) {
 
 impl Connections {
     /// Leaves the rest of a connection's input for a later turn.
-    pub(super) fn stall(&mut self, conn: ConnId, consumed: usize) -> usize {
+    pub(super) fn stall(&mut self, conn: ConnId, consumed: usize, reason: WaitReason) -> usize {
         if let Some(connection) = self.router.conns.get_mut(conn) {
             connection.input_need = 0;
-            connection.stalled = true;
+            if matches!(connection.waits, None | Some(WaitReason::Capacity)) {
+                connection.waits = Some(reason);
+                self.router.counters.clients_blocked += u64::from(connection.is_blocked());
+            }
             if !std::mem::replace(&mut connection.in_backlog, true) {
                 self.intake.backlog.push(conn);
             }
@@ -408,7 +396,7 @@ impl Connections {
         let mut backlog = std::mem::take(&mut self.intake.backlog);
         backlog.retain(|&conn| {
             let Some(connection) = self.router.conns.get_mut(conn) else { return false };
-            connection.in_backlog = connection.stalled && connection.phase == Phase::Open;
+            connection.in_backlog = connection.is_stalled() && connection.phase == Phase::Open;
             connection.in_backlog
         });
         backlog.iter().for_each(|&conn| self.queue(conn));

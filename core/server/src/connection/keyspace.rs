@@ -4,10 +4,10 @@
 //! several pages from each group. Later commands of its connection wait until it is answered, so
 //! that no page sees their writes or their choice of database.
 
-use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::{CommandError, CommandId};
 use pinion_runtime::ConnId;
+use pinion_state::operation::Program;
 use pinion_state::{ALL_DATABASES, Command, Read, SLOT_COUNT, ScanPosition, TypeFilter};
 
 use super::Sender;
@@ -184,25 +184,12 @@ impl Sender<'_> {
                 epoch = self.cluster.routes.epoch_of(route.group);
             }
             // A connection that is gone asks no more, but its gathering ends only with its last page.
-            let (database, after) = match self.connections.router.conns.get(conn) {
-                Some(connection) => (
-                    connection.session.client.database,
-                    connection.read_after(route.group, self.connections.turn),
-                ),
-                None => (0, After::Nothing),
-            };
+            let database = self.connections.router.conns.get(conn).map_or(0, |it| it.session.client.database);
             let (router, mut buffer) = (&mut self.connections.router, Vec::new());
             let read = router.gatherings.get_mut(page.gathering).page(page.cursor, PAGE_ROWS);
             let read = if database == 0 { read } else { read.in_database(database, &mut buffer) };
             let waiter = Waiter::Part { gathering: page.gathering, part: page.part };
-            self.exchange.read_in_epoch(
-                self.cluster,
-                (route, epoch),
-                &read,
-                after,
-                waiter,
-                &mut router.flights,
-            );
+            self.exchange.read_in_epoch(self.cluster, (route, epoch), &read, waiter, &mut router.flights);
         }
     }
 
@@ -215,6 +202,12 @@ impl Sender<'_> {
         let gathering = self.connections.gather(conn, command, Shape::AllOk, 1);
         let (route, waiter) =
             (self.cluster.routes.groups()[place], Waiter::Part { gathering, part: place as u32 });
-        self.write_in(conn, route, is_all.then_some(ALL_DATABASES), &Command::FlushAll, waiter);
+        self.write(
+            conn,
+            route,
+            is_all.then_some(ALL_DATABASES),
+            &Program::Command(Command::FlushAll),
+            waiter,
+        );
     }
 }

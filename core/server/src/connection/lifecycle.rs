@@ -3,6 +3,7 @@
 //! A connection closes in four steps: parsing stops, outstanding replies are sent, the host closes
 //! the socket, and the core forgets the connection.
 
+use super::conn::WaitReason;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -170,7 +171,8 @@ impl Connections {
     /// would have in Redis. Some producers close without reading any reply.
     pub fn lose_client(&mut self, conn: ConnId) {
         let holds_commands = |it: &&mut Connection| {
-            it.phase == Phase::Open && it.stalled && it.halt.is_none() && (it.barrier || it.order.is_active())
+            let keeps_order = it.waits == Some(WaitReason::EarlierReplies) || it.order.is_active();
+            it.phase == Phase::Open && it.is_stalled() && !it.is_blocked() && keeps_order
         };
         let Some(connection) = self.router.conns.get_mut(conn).filter(holds_commands) else {
             return self.break_off(conn);

@@ -8,6 +8,7 @@
 //! | a connection has sent a window of bytes and awaits a write | parsing stops until it is answered |
 //! | a request is refused before it has arrived whole | the rest is discarded before the close |
 
+use super::conn::WaitReason;
 use pinion_command::Label;
 use pinion_io::Mono;
 use pinion_protocol::resp::Encoder;
@@ -59,7 +60,7 @@ impl Connections {
         let borrower = self.intake.partial_commands.borrower().map(|(conn, _)| *conn);
         let uncounted = [borrower, self.waiting_writer().map(|connection| connection.id)];
         let waiting = self.intake.backlog.iter().filter_map(|&conn| self.router.conns.get(conn));
-        let waiting = waiting.filter(|it| it.stalled && !uncounted.contains(&Some(it.id)));
+        let waiting = waiting.filter(|it| it.is_stalled() && !uncounted.contains(&Some(it.id)));
         waiting.map(|connection| connection.input.len()).sum()
     }
 
@@ -95,21 +96,22 @@ impl Connections {
             connection.window_bytes = connection.input_bytes();
             return false;
         }
-        connection.barrier = true;
+
         self.intake.waiting_writer = Some(conn);
-        self.stall(conn, 0);
+        self.stall(conn, 0, WaitReason::EarlierReplies);
         true
     }
 
     fn waiting_writer(&self) -> Option<&Connection> {
         let connection = self.router.conns.get(self.intake.waiting_writer?)?;
-        (connection.barrier && connection.phase == Phase::Open).then_some(connection)
+        (connection.waits == Some(WaitReason::EarlierReplies) && connection.phase == Phase::Open)
+            .then_some(connection)
     }
 
     /// Ends a connection whose incomplete command does not fit in memory.
     pub(super) fn bound_input(&mut self, conn: ConnId) {
         let Some(connection) = self.router.conns.get(conn) else { return };
-        if connection.input_need == 0 || connection.stalled {
+        if connection.input_need == 0 || connection.is_stalled() {
             return;
         }
         let share = self.intake.partial_commands.reservation().bytes() / self.router.conns.len().max(1);
@@ -127,7 +129,7 @@ impl Connections {
         let Some((conn, loan)) = self.intake.partial_commands.borrower() else { return };
         let is_silent = |connection: &Connection| {
             connection.phase == Phase::Open
-                && !connection.stalled
+                && !connection.is_stalled()
                 && connection.ring.is_empty()
                 && is_long_ago(Mono(connection.session.active_ms * 1_000_000), self.now.mono)
         };

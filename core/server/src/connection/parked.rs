@@ -27,7 +27,7 @@ pub use spread::{DueAttempt, Probed};
 
 use pinion_cluster::waiter::SequenceNumber;
 
-use super::conn::{Halt, Phase};
+use super::conn::{Phase, WaitReason};
 use super::{Connections, Sender};
 
 /// The least time between two messages about one request.
@@ -279,7 +279,7 @@ impl Sender<'_> {
         };
         parked.bytes += bytes;
         parked.clients.insert(conn, client);
-        self.connections.halt(conn, Halt::Parked);
+        self.connections.halt(conn, WaitReason::Parked);
         self.advance(conn);
         if has_ended {
             self.connections.parked.end(conn, End::Timeout);

@@ -10,10 +10,11 @@
 //! a write or a job goes to the `overflow`.
 
 mod collect;
-mod direct;
+
 mod displaced;
 mod feed;
 mod message_reserve;
+mod output;
 mod overflow;
 mod parked;
 mod record;
@@ -24,11 +25,11 @@ mod room;
 mod script;
 mod streamed;
 
-pub(crate) use direct::DirectReply;
 use displaced::Displacements;
 pub(crate) use displaced::Rerun;
 pub(crate) use feed::Committed;
 use feed::Feed;
+pub(crate) use output::Output;
 use pinion_cluster::exchange::Responder;
 use pinion_cluster::exchange::flight::Flights;
 use pinion_cluster::waiter::SequenceNumber;
@@ -48,7 +49,7 @@ pub use record::Record;
 use record::{LastTurn, Measured, Run};
 
 use super::allowance::Allowance;
-use super::conn::{Connection, Conns, LONG_BYTES, Passed, Sketch, order};
+use super::conn::{Connection, Conns, LONG_BYTES, Passed, Sketch};
 use super::gathering::{Gatherings, Step};
 use super::parked::{Outcome, Probed};
 use super::portion::Made;
@@ -107,20 +108,11 @@ enum HeadKind {
     Page { cursor: u64 },
 }
 
-/// Where a reply goes in the order of its connection.
-#[derive(Clone, Copy)]
-enum Place {
-    Taken(SequenceNumber),
-    /// It answers the command that is beginning, whose last byte was read at `start_ticks`.
-    Next {
-        start_ticks: u64,
-    },
-}
-
-/// A reply that has left towards its client in this turn.
+/// Consecutive replies that have left towards their client in this turn, and that are counted alike.
 struct Left {
     conn: ConnId,
     passed: Passed,
+    count: usize,
     sketch: Sketch,
 }
 
@@ -476,7 +468,10 @@ impl ReplyRouter {
             }
             Reply::Nested(bytes) => {
                 if let Waiter::Conn { conn, command, .. } = waiter {
-                    self.note_collection(conn, command, bytes.len());
+                    self.conns
+                        .get_mut(conn)
+                        .into_iter()
+                        .for_each(|it| it.note_collection(command, bytes.len()));
                 }
                 (reply, bytes.len())
             }
@@ -509,7 +504,7 @@ impl ReplyRouter {
             }
             Waiter::Part { gathering, part } => {
                 let step = self.gatherings.get_mut(gathering).part(part, reply);
-                self.note_group_answered(gathering, flight);
+
                 self.step(gathering, part, flight, step);
             }
             Waiter::Census { place } => {
@@ -539,15 +534,6 @@ impl ReplyRouter {
         }
     }
 
-    fn note_group_answered(&mut self, gathering: u32, flight: u32) {
-        let conn = self.gatherings.get_mut(gathering).conn;
-        if let Some(group) = self.flights.get(flight).writes
-            && let Some(connection) = self.conns.get_mut(conn)
-        {
-            connection.write_answered(group);
-        }
-    }
-
     fn step(&mut self, gathering: u32, part: u32, flight: u32, step: Step) {
         match step {
             Step::Wait => self.flights.release(flight),
@@ -573,13 +559,7 @@ impl ReplyRouter {
         value_bytes: usize,
         encode_reply: impl FnOnce(&mut Encoder<'_>),
     ) {
-        let writes = self.flights.get(flight).writes;
-        if let Some(group) = writes
-            && let Some(connection) = self.conns.get_mut(conn)
-        {
-            connection.write_answered(group);
-        }
-        if writes.is_some() {
+        if self.flights.get(flight).writes.is_some() {
             if value_bytes > SHORT_REPLY_BYTES {
                 self.admit_write(conn, value_bytes);
             }
@@ -602,68 +582,8 @@ impl ReplyRouter {
         flight: u32,
         encode_reply: impl FnOnce(&mut Encoder<'_>),
     ) {
-        self.fill_at(conn, Place::Taken(place), flight, encode_reply);
-    }
-
-    #[inline(always)]
-    fn fill_at(
-        &mut self,
-        conn: ConnId,
-        place: Place,
-        flight: u32,
-        encode_reply: impl FnOnce(&mut Encoder<'_>),
-    ) {
-        let connection = self.conns.get_mut(conn).filter(|connection| !connection.ring.is_abandoned());
-        let Some(connection) = connection else { return self.flights.release(flight) };
-        let protocol = connection.protocol();
-        let before = connection.out.len() + connection.ring.early_bytes();
-        let Self { passed: left, counters, command_stats, buffers, large_buffers, is_script_reply, .. } =
-            self;
-        if connection.out.capacity() == 0 {
-            let large = large_buffers.pop_if(|_| connection.ring.awaited_bytes() >= LONG_BYTES);
-            connection.out = large.or_else(|| buffers.pop()).unwrap_or_else(Outbox::fresh_buffer);
-        }
-        let (mut newest_bytes, mut is_outage) = (0, false);
-        let encode = |out: &mut Vec<u8>| {
-            let at = out.len();
-            encode_reply(&mut Encoder::new(out, protocol));
-            newest_bytes = out.len() - at;
-            if let Some((b'-', text)) = out[at..].split_first() {
-                counters.errors += 1;
-                command_stats.error(text);
-                // A script can raise any text. Its commands can only be refused for lack of space.
-                is_outage = order::is_outage(text) && (!*is_script_reply || text.starts_with(b"NOSPACE "));
-            }
-        };
-        let pass = |passed, sketch| left.push(Left { conn, passed, sketch });
-        let (place, expected) = match place {
-            Place::Taken(place) => {
-                (place, connection.ring.fill(place, flight, &mut connection.out, encode, pass))
-            }
-            Place::Next { start_ticks } => {
-                let place = connection.ring.next_place();
-                connection.ring.fill_next((start_ticks, flight), &mut connection.out, encode, pass);
-                (place, 0)
-            }
-        };
-        if is_outage {
-            let since_left = connection.ring.first_place().0.wrapping_sub(place.0) as usize;
-            let label =
-                connection.ring.label_of(place).unwrap_or_else(|| left[left.len() - since_left].passed.label);
-            connection.note_outage(label, place);
-        }
-        let expected_long = connection.asks_for_long();
-        connection.newest_bytes = Some(newest_bytes.max(connection.expected_bytes_min));
-        if expected >= LONG_BYTES {
-            let counted_bytes = expected.min(connection.awaited_long_bytes);
-            connection.awaited_long_bytes -= counted_bytes;
-            self.awaited_bytes -= counted_bytes;
-        }
-        let made_bytes = connection.out.len() + connection.ring.early_bytes() - before;
-        self.unsent_bytes += made_bytes;
-        self.made.add(made_bytes, expected_long);
-        if !std::mem::replace(&mut connection.listed, true) {
-            self.listed.push(conn);
+        if self.output(conn).map(|mut output| output.fill(place, flight, encode_reply)).is_none() {
+            self.flights.release(flight);
         }
     }
 
@@ -685,8 +605,9 @@ impl ReplyRouter {
         flight: u32,
         encode_reply: impl FnOnce(&mut Encoder<'_>),
     ) {
-        self.flights.hold(flight);
-        self.fill_at(conn, Place::Next { start_ticks }, flight, encode_reply);
+        if let Some(mut output) = self.output(conn) {
+            output.answer_at(start_ticks, flight, encode_reply);
+        }
     }
 
     /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.

@@ -59,7 +59,7 @@ impl Connections {
         // All that was received before the end has been parsed, unless it waits in the backlog.
         let over = connection.phase == Phase::Open
             && connection.ended
-            && (!connection.stalled || connection.is_lost_and_full(crowded));
+            && (!connection.is_stalled() || connection.is_lost_and_full(crowded));
         if sent {
             self.router.keep_buffer(|| outbox.buffer());
         }
@@ -85,7 +85,7 @@ impl Connections {
         if connection.is_on_probation() && connection.must_pause(crowded) {
             connection.probation_bytes = 0;
         }
-        if connection.stalled && connection.phase == Phase::Open && connection.may_go_on(crowded) {
+        if connection.phase == Phase::Open && connection.may_go_on(crowded) {
             self.queue(conn);
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
@@ -93,7 +93,7 @@ impl Connections {
         if full && !connection.paused {
             connection.paused = true;
             outbox.pause_receive(conn);
-        } else if connection.paused && !connection.stalled && connection.may_resume(crowded) {
+        } else if connection.paused && !connection.is_stalled() && connection.may_resume(crowded) {
             connection.paused = false;
             outbox.resume_receive(conn);
         }

@@ -176,7 +176,7 @@ impl Connections {
         let until = silent_until(connection, timeout_secs);
         // Who waits for the server, or only watches, is not the one that is silent.
         let is_silent = connection.ring.is_empty()
-            && connection.halt.is_none()
+            && !connection.is_blocked()
             && !connection.is_subscriber()
             && connection.monitoring == Monitoring::No;
         let again = if is_silent { until } else { self.now.mono.plus_millis(1_000).max(until) };

@@ -19,7 +19,7 @@ use pinion_protocol::resp::{Encoder, Protocol, Request};
 use pinion_runtime::ConnId;
 
 use super::Connections;
-use super::conn::{Connection, Halt, Phase};
+use super::conn::{Connection, Phase, WaitReason};
 
 /// What a key in the table costs besides its bytes, and what each of its readers costs.
 const KEY_BYTES: usize = 192;
@@ -367,8 +367,9 @@ impl Connections {
     fn next_invalidation(&mut self, conn: ConnId) -> Option<Vec<u8>> {
         let (tracker, connection) = (self.trackers.clients.get_mut(&conn)?, self.router.conns.get(conn)?);
         // A blocked command may never be answered, so invalidations do not wait for it.
-        let is_blocked =
-            connection.ring.len() == 1 && connection.halt.is_some_and(|halt| halt != Halt::Paused);
+        let is_blocked = connection.ring.len() == 1
+            && connection.is_blocked()
+            && connection.waits != Some(WaitReason::Paused);
         if !is_blocked && connection.ring.first_place().is_before(tracker.held.front()?.0) {
             self.trackers.waiting.insert(conn);
             return None;

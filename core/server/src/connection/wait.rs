@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 
-use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::waiter::Waiter;
 use pinion_io::Mono;
 use pinion_runtime::ConnId;
@@ -179,7 +178,7 @@ impl Sender<'_> {
                 *asked = Some(*round);
                 let waiter = Waiter::Census { place: route.group.0 };
                 let flights = &mut self.connections.router.flights;
-                self.exchange.read(self.cluster, route, &Read::Copies, After::Nothing, waiter, flights);
+                self.exchange.read(self.cluster, route, &Read::Copies, waiter, flights);
             }
         }
     }

@@ -1,7 +1,6 @@
 //! Passes commands with keys in several groups to the coordinator, and connects it to the exchange.
 
 use pinion_cluster::coordinator::{Finished, Job, Position, Rules};
-use pinion_cluster::exchange::outbound::After;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::transaction::Transaction;
 use pinion_command::{Action, CommandError, CommandId, KeyedKind, ScriptAsk, Span, TransactionAsk, encode};
@@ -16,8 +15,8 @@ use pinion_state::{ALL_DATABASES, Command, Keyspace, Read, Reply, ReplyError, Re
 
 use super::transaction::is_queued;
 use super::{Core, TASK_MICROS};
+use crate::connection::DueAttempt;
 use crate::connection::conn::{Connection, Fence};
-use crate::connection::{DueAttempt, Flow};
 
 /// The most round trips to the groups of this core that the coordinator makes in one turn.
 const ROUNDS_MAX: usize = 256;
@@ -43,19 +42,6 @@ impl Core {
             Action::BetweenDatabases(_) => true,
             _ => false,
         }
-    }
-
-    #[inline(never)]
-    pub(super) fn copy(&mut self, conn: ConnId, command: CommandId, operation: OperationBuf) -> Flow {
-        if self.redirect_span(conn, Span::of_operation(operation.as_operation())) {
-            return Flow::Next;
-        }
-        let flow = self.coordinate(conn, command, |core| core.job_of(conn, operation));
-        // The rest of a long pipeline then runs as jobs too, so that it does not wait for a sync at every copy.
-        if let Some(connection) = self.connections.router.conns.get_mut(conn).filter(|_| flow == Flow::Wait) {
-            connection.order.has_waited = true;
-        }
-        flow
     }
 
     /// Lets a command of one group come back as a job if it is large. Later commands must then wait for its reply.
@@ -137,20 +123,11 @@ impl Core {
 
     /// Runs the current command as a job.
     #[inline(never)]
-    pub(super) fn coordinate(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        job: impl FnOnce(&Self) -> Job,
-    ) -> Flow {
-        if self.must_delay_job(conn) {
-            return Flow::Wait;
-        }
+    pub(super) fn coordinate(&mut self, conn: ConnId, command: CommandId, job: impl FnOnce(&Self) -> Job) {
         if !self.refuse_job(conn, command) {
             let waiter = self.connections.take_place(conn, command);
             self.submit_job(conn, job(self), waiter);
         }
-        Flow::Next
     }
 
     /// Queues a job. Until it is answered, only further jobs of its connection may begin.
@@ -172,7 +149,7 @@ impl Core {
         }
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
         connection.fence.get_or_insert(Fence { admits_jobs: true, ..Fence::default() });
-        writes.into_iter().for_each(|group| connection.wrote(group, 0, flight, 0));
+        writes.into_iter().for_each(|group| connection.wrote(group));
     }
 
     /// Passes a job to the coordinator, and returns its flight.
@@ -213,17 +190,17 @@ impl Core {
     }
 
     /// FLUSHDB, or FLUSHALL if `is_all`.
-    pub(super) fn flush(&mut self, conn: ConnId, command: CommandId, is_all: bool) -> Flow {
+    pub(super) fn flush(&mut self, conn: ConnId, command: CommandId, is_all: bool) {
         // Its scope is that of a primary, which a client does not expect to lose through a replica.
         if self.cluster.upstream().is_some() {
             let text = "READONLY You can't write against a read only replica.";
             self.connections.refuse(conn, &CommandError::Text(text));
-            return Flow::Next;
+            return;
         }
         let places: Vec<usize> = self.sender().scope(conn).collect();
         if places.len() < 2 {
             self.sender().flush(conn, command, places.first().copied(), is_all);
-            return Flow::Next;
+            return;
         }
         let keyspace =
             if is_all { ALL_DATABASES } else { Keyspace::of_database(self.databases(conn).selected) };
@@ -238,7 +215,7 @@ impl Core {
     }
 
     #[inline]
-    fn has_coordination(&self) -> bool {
+    pub(super) fn has_coordination(&self) -> bool {
         !self.coordinator.is_idle() || self.owner.has_open_transactions()
     }
 
@@ -345,7 +322,7 @@ impl Core {
         } else {
             let (read, mut buffer) = (Read::Operation { operation }, Vec::new());
             let read = if database == 0 { read } else { read.in_database(database, &mut buffer) };
-            exchange.read_in_epoch(cluster, (route, epoch), &read, After::Nothing, waiter, flights);
+            exchange.read_in_epoch(cluster, (route, epoch), &read, waiter, flights);
         }
     }
 }

@@ -72,6 +72,7 @@ impl Core {
 
     #[inline]
     fn take_event(&mut self, event: Event, received_ticks: u64, inbox: &Inbox, outbox: &mut Outbox) {
+        self.is_stirred |= !matches!(event, Event::Received { .. } | Event::Sent { .. });
         let connections = &mut self.connections;
         match event {
             Event::Message { from, chunk } => {

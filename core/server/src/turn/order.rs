@@ -1,10 +1,10 @@
-//! Chooses how a command runs, so that the commands of a connection take effect in the order sent.
+//! Chooses how a command runs, and whether it must wait, so that the commands of a connection take effect in the order sent.
 //!
 //! | way | when |
 //! |---|---|
 //! | a [direct read](super::direct) or a write in a [round](super::rounds) | this core has its group, and all outstanding commands are of these kinds |
-//! | the usual path through the exchange | nothing is outstanding, or only commands of its [`Run`] |
-//! | a job of the coordinator | a long pipeline has had to wait, and this window of it follows |
+//! | through the exchange, or a handler of its own | nothing is outstanding, or only commands of its [`Run`] |
+//! | a job of the coordinator | no single group can run it; or a long pipeline has had to wait, and this window of it follows |
 //! | it waits for the earlier replies | otherwise |
 //!
 //! Waiting costs a sync per command. The coordinator keeps the order of its jobs, and commits hundreds at once.
@@ -12,30 +12,25 @@
 //! After a command has failed, the later writes, scripts and messages of its pipeline are refused. The
 //! coordinator does the same for the jobs that it has queued.
 
-use std::rc::Rc;
-
-use pinion_cluster::coordinator::{self, Job, Program};
-use pinion_command::transaction::{ReplyPlan, Transaction};
+use pinion_cluster::routing::route::Route;
+use pinion_command::transaction::Transaction;
 use pinion_command::{
-    Action, Class, CommandError, CommandId, KeyedKind, Local, PubSubAsk, ReadMode, Restore, ScriptAsk, Span,
-    TransactionAsk, lookup,
+    Action, Class, ClientAsk, CommandError, CommandId, KeyedKind, Label, Local, PubSubAsk, ReadMode,
+    ReadsAsk, ScriptAsk, Span, TransactionAsk, lookup,
 };
 use pinion_io::planted;
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_shard::Admission;
-use pinion_state::operation::keyspace::{Query, RestoreString, Write};
-use pinion_state::operation::{Encode, OperationBuf};
-use pinion_state::part::Part;
-use pinion_state::transaction::{Footprint, Link, Session};
-use pinion_state::{Command, Read};
 
 use super::Core;
+use super::dispatch::Resolved;
 use super::retry::{Access, access_of};
-use crate::connection::Flow;
-use crate::connection::conn::order::{EARLIER_COMMAND_FAILED, Failed, Run, may_write};
+use super::transaction::is_queued;
+use crate::connection::conn::WaitReason::{self, EarlierReplies};
+use crate::connection::conn::order::{Failed, Run, may_write};
 use crate::connection::conn::takes::is_take;
-use crate::connection::conn::{self, Connection};
+use crate::connection::conn::{self, Connection, Fence};
 
 /// A pipeline is long if this many commands, or this many further bytes, are waiting.
 const LONG_COMMANDS: usize = 8;
@@ -52,23 +47,24 @@ const FRAMING_BYTES: usize = 8;
 pub(super) enum Way {
     /// It joins the round, with the group at this place in the routes.
     Round(u32),
-    Usual,
-    Job,
-    Wait,
-    /// It was a direct read, or it was refused.
-    Answered,
+    /// It goes to the leader of a group.
+    Leader(Route, Span),
+    /// It is a read in a replica read mode.
+    Replica(Route, conn::Way),
+    /// It becomes a job. The flag says whether only the length of its pipeline asks for that.
+    Job(Span, bool),
+    /// It has a handler of its own.
+    Handler,
+    /// MULTI queues it.
+    Queued,
+    /// It is refused, because an earlier command of its pipeline has failed.
+    AfterFailure,
+    /// It is refused before it begins.
+    Rejected(Box<CommandError<'static>>),
 }
 
-/// The job of a PUBLISH. It only holds the place of the message among the other jobs.
-struct Placeholder;
-
-impl Program for Placeholder {
-    fn run<'a>(&'a self, _: &'a mut Session, _: &'a Link) -> coordinator::Run<'a> {
-        let mut no_replies = Vec::new();
-        Part::Array(0).put(&mut no_replies);
-        Box::pin(std::future::ready(Ok(no_replies)))
-    }
-}
+/// How a command runs, or why it must wait.
+pub(super) type Choice<T = Way> = Result<T, WaitReason>;
 
 /// Whether a command concerns only its own connection, so that it need not wait for earlier ones.
 #[inline]
@@ -81,7 +77,19 @@ pub(super) const fn is_private(action: &Action<'_>) -> bool {
     }
 }
 
-/// Whether [`Core::batch`] takes an action.
+/// Whether a command waits for all earlier replies, even those of its own run.
+const fn needs_all_replies(action: &Action<'_>) -> bool {
+    match action {
+        // They change how replies look. The token must cover every earlier command.
+        Action::Local(Local::Hello | Local::Reset) | Action::Reads(ReadsAsk::Token) => true,
+        // What they push must not overtake a reply.
+        Action::Clients(ClientAsk::Monitor) => true,
+        Action::PubSub(ask) => !ask.is_query(),
+        _ => false,
+    }
+}
+
+/// Whether a long pipeline may run a command as a job.
 const fn may_batch(action: &Action<'_>) -> bool {
     use Action::{BitField, Keyed, Operation, PubSub, Read, Restore, Write};
     matches!(
@@ -96,30 +104,7 @@ const fn may_batch(action: &Action<'_>) -> bool {
     )
 }
 
-/// `None` for a RESTORE whose payload is invalid.
-fn operation_of(action: &Action<'_>) -> Option<OperationBuf> {
-    match action {
-        Action::Write(command) => Some(Write { command: *command }.encode()),
-        Action::Read(read) => Some(Query { read: *read }.encode()),
-        Action::BitField(field) => {
-            let (key, fields) = (field.key, &field.packed());
-            operation_of(&if field.writes {
-                Action::Write(Command::BitField { key, fields })
-            } else {
-                Action::Read(Read::BitField { key, fields })
-            })
-        }
-        Action::Keyed(keyed) => Some(keyed.operation()),
-        Action::Restore(restore @ Restore { key, when, expire, .. }) => {
-            let (key, value, when, expire) = (*key, &restore.value().ok()?, *when, *expire);
-            Some(RestoreString { command: Command::Set { key, value, when, expire, get: false } }.encode())
-        }
-        Action::Operation(operation) => Some(operation.clone()),
-        _ => None,
-    }
-}
-
-fn request_bytes(request: &Request<'_>) -> usize {
+pub(super) fn request_bytes(request: &Request<'_>) -> usize {
     request.args(0).map(|argument| argument.len() + FRAMING_BYTES).sum()
 }
 
@@ -136,9 +121,190 @@ pub(super) fn written_bytes(command: CommandId, request: &Request<'_>) -> usize 
 }
 
 impl Core {
-    /// The run of a command that is not [private](is_private).
+    /// Chooses the way of the next command of a connection. Nothing else lets a command wait.
     #[inline(always)]
-    fn run_of(&self, connection: &Connection, command: CommandId, action: &Action<'_>) -> Run {
+    pub(super) fn choose_way(
+        &mut self,
+        conn: ConnId,
+        request: &Request<'_>,
+        resolved: &Resolved<'_>,
+    ) -> Choice {
+        let mut connection = self.connection(conn);
+        if connection.fence.is_some() {
+            self.pass_fence(conn, request, resolved)?;
+            connection = self.connection(conn);
+        }
+        let transaction = connection.transaction.as_deref();
+        if transaction.is_some_and(Transaction::awaits_watch) {
+            return Err(EarlierReplies);
+        }
+        let &Ok((command, ref action)) = resolved else { return Ok(Way::Handler) };
+        let is_queued = transaction.is_some_and(Transaction::is_open) && is_queued(action);
+        let is_restricted = self.cluster.peering.is_some()
+            || self.connections.may_hold_back()
+            || self.connections.has_listeners();
+        if is_restricted && let Some(error) = self.restrict(conn, command, action, request)? {
+            return Ok(Way::Rejected(Box::new(error)));
+        }
+        if is_queued {
+            return Ok(Way::Queued);
+        }
+        if is_private(action) {
+            let must_wait = needs_all_replies(action) && self.connections.is_owed(conn);
+            return if must_wait { Err(EarlierReplies) } else { Ok(Way::Handler) };
+        }
+        if is_take(command, action) && !self.connections.router.may_take(conn) {
+            return Err(EarlierReplies);
+        }
+        if self.connection(conn).order.is_active() && self.follow_pipeline(conn, command, action, request)? {
+            return Ok(Way::AfterFailure);
+        }
+        let (connection, mut is_throttled) = (self.connection(conn), false);
+        if self.keeps_local_order(connection)
+            && connection.may_join_round()
+            && !self.joins_batch(conn, action)
+        {
+            match self.admit_to_round(action, request) {
+                Ok(place) => return Ok(Way::Round(place)),
+                Err(admission) => is_throttled = admission == Admission::Throttled,
+            }
+        }
+        self.choose_run(conn, command, (action, request), is_throttled)
+    }
+
+    #[inline]
+    pub(super) fn connection(&self, conn: ConnId) -> &Connection {
+        self.connections.router.conns.get(conn).expect("a command comes from a connection")
+    }
+
+    #[inline]
+    pub(super) fn connection_mut(&mut self, conn: ConnId) -> &mut Connection {
+        self.connections.router.conns.get_mut(conn).expect("a command comes from a connection")
+    }
+
+    /// Fails unless the fence of a connection is lifted, or lets this command follow the outstanding jobs.
+    #[cold]
+    fn pass_fence(&mut self, conn: ConnId, request: &Request<'_>, resolved: &Resolved<'_>) -> Choice<()> {
+        if self.connection_mut(conn).pass_fence() {
+            return Ok(());
+        }
+        let connection = self.connection(conn);
+        let may_follow = match (&connection.fence, resolved) {
+            // Without space, a script reports a refused write as its result, and the next job must see that.
+            _ if self.account.out_of_space => false,
+            (Some(Fence { shipped: Some((_, bytes)), .. }), Ok((_, action))) => {
+                super::shipping::follows_shipped(connection, *bytes, action, request)
+            }
+            (Some(Fence { admits_jobs: true, .. }), Ok((_, action))) => self.follows_jobs(conn, action),
+            _ => false,
+        };
+        if may_follow { Ok(()) } else { Err(EarlierReplies) }
+    }
+
+    /// Applies what limits commands on a cluster member, during a pause, or beside monitors and subscribers. Returns the
+    /// error of a command that is refused.
+    #[inline(never)]
+    fn restrict(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        action: &Action<'_>,
+        request: &Request<'_>,
+    ) -> Choice<Option<CommandError<'static>>> {
+        let mut error = None;
+        if self.user_lease.is_missing {
+            error = self.await_user_lease(conn, command, action, request)?;
+        }
+        if error.is_none() && self.cluster.peering.is_some() {
+            error = self.await_retries(conn, action)?;
+        }
+        if error.is_none() && self.connections.may_hold_back() {
+            error = self.connections.hold_back(conn, command, action)?;
+        }
+        if error.is_none() && self.connections.has_listeners() {
+            error = self.screen(conn, command, action, request);
+        }
+        Ok(error)
+    }
+
+    /// Chooses the way of a command outside the round, if it may overlap with the outstanding ones.
+    #[inline(never)]
+    fn choose_run(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        (action, request): (&Action<'_>, &Request<'_>),
+        is_throttled: bool,
+    ) -> Choice {
+        let run = match self.run_of(self.connection(conn), command, (action, request)) {
+            Run::Alone if is_throttled => Run::Throttled,
+            run => run,
+        };
+        if run == Run::Admin {
+            // It may change the groups that have admitted the round.
+            self.exchange().append_round();
+        }
+        let span = action.span();
+        let route = span
+            .filter(|span| !span.needs_session)
+            .and_then(|span| self.cluster.routes.owner_of(span.slots()));
+        let is_stamped =
+            matches!(action, Action::Records(operation) if operation.as_operation().is_stamped_read());
+        let way = match (span, route) {
+            _ if self.joins_batch(conn, action) => Way::Job(span.unwrap_or_default(), true),
+            (None, _) => Way::Handler,
+            (Some(span), Some(route)) if !is_stamped && !self.is_copy(action) => Way::Leader(route, span),
+            (Some(span), _) => Way::Job(span, false),
+        };
+        if self.connections.is_owed(conn) && !planted::is("order-ignored") {
+            self.may_overlap(conn, action, run, matches!(way, Way::Job(..)))?;
+        }
+        self.connection_mut(conn).order.run = run;
+        match action {
+            Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
+                Err(EarlierReplies)
+            }
+            &Action::PubSub(ask @ PubSubAsk::Subscribe(space))
+                if self.sharded_refusal(conn, ask, request).is_none()
+                    && !self.bus().is_announced(conn, space, request) =>
+            {
+                Err(WaitReason::Paused)
+            }
+            _ if self.cluster.peering.is_some() => self.choose_replica(conn, action, way),
+            _ => Ok(way),
+        }
+    }
+
+    /// Fails unless a command may begin before the earlier ones are answered.
+    fn may_overlap(&mut self, conn: ConnId, action: &Action<'_>, run: Run, is_job: bool) -> Choice<()> {
+        let is_window_full = matches!(action, Action::PubSub(_)) && !is_job && self.bus().is_window_full();
+        let connection = self.connection(conn);
+        let may_overlap = match &connection.fence {
+            Some(Fence { shipped: Some(_), .. }) => true,
+            // It follows jobs as a job. The key counts of an INFO in a block must include the earlier writes.
+            Some(_) => {
+                let has_info = connection.transaction.as_deref().is_some_and(Transaction::has_info);
+                !(self.must_delay_job(conn) || has_info && connection.awaits_writes())
+            }
+            None if connection.order.continues(run) => {
+                !is_job && !needs_all_replies(action) && !is_window_full
+            }
+            None => {
+                let order = &mut self.connection_mut(conn).order;
+                order.has_waited = run != Run::Throttled && order.run != Run::Throttled;
+                false
+            }
+        };
+        if may_overlap { Ok(()) } else { Err(EarlierReplies) }
+    }
+
+    /// The run of a command that is not [private](is_private).
+    fn run_of(
+        &self,
+        connection: &Connection,
+        command: CommandId,
+        (action, request): (&Action<'_>, &Request<'_>),
+    ) -> Run {
         let is_plain = match action {
             Action::Write(_) | Action::Read(_) | Action::BitField(_) | Action::Restore(_) => true,
             // Other clients would wait in the log for all costly writes. The coordinator lets clients take turns.
@@ -156,7 +322,10 @@ impl Core {
         } else if connection.order.is_strict.unwrap_or(self.live.is_order_strict) {
             Run::Alone
         } else {
-            Run::Relaxed(connection.session.last)
+            Run::Relaxed(
+                Label::of(command, request),
+                access_of(action) == Access::Writes || planted::is("read-forgets-own-write"),
+            )
         }
     }
 
@@ -167,71 +336,7 @@ impl Core {
             && access_of(action) == Access::Reads
     }
 
-    /// Chooses the way of the command that is beginning.
-    #[inline(always)]
-    pub(super) fn choose_way(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        action: &Action<'_>,
-        request: &Request<'_>,
-    ) -> Way {
-        if is_private(action) {
-            return Way::Usual;
-        }
-        if is_take(command, action) && !self.connections.router.may_take(conn) {
-            return Way::Wait;
-        }
-        if matches!(action, Action::Keyed(keyed) if self.read_keys_directly(conn, keyed).is_some()) {
-            return Way::Answered;
-        }
-        let Some(mut connection) = self.connections.router.conns.get(conn) else { return Way::Answered };
-        if connection.order.is_active() {
-            if let Some(way) = self.follow_pipeline(conn, command, action, request) {
-                return way;
-            }
-            connection = self.connections.router.conns.get(conn).expect("it was just found");
-        }
-        let mut is_throttled = false;
-        if self.keeps_local_order(connection) && connection.may_join_round() {
-            match self.admit_to_round(action, request) {
-                Ok(place) => return Way::Round(place),
-                Err(admission) => is_throttled = admission == Admission::Throttled,
-            }
-        }
-        self.begin_run(conn, command, action, is_throttled)
-    }
-
-    /// Lets a command take its usual path, if it may overlap with the outstanding ones.
-    fn begin_run(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        action: &Action<'_>,
-        is_throttled: bool,
-    ) -> Way {
-        let Some(connection) = self.connections.router.conns.get(conn) else { return Way::Answered };
-        let run = match self.run_of(connection, command, action) {
-            Run::Alone if is_throttled => Run::Throttled,
-            run => run,
-        };
-        if run == Run::Admin {
-            // It may change the groups that have admitted the round.
-            self.exchange().append_round();
-        }
-        let Some(connection) = self.connections.router.conns.get_mut(conn) else { return Way::Answered };
-        let order = &mut connection.order;
-        // A command that has passed a fence follows jobs as a job.
-        let may_begin = connection.ring.is_empty() || connection.fence.is_some() || order.continues(run);
-        if may_begin || planted::is("order-ignored") {
-            order.run = run;
-            return Way::Usual;
-        }
-        order.has_waited = !(is_throttled || order.run == Run::Throttled);
-        Way::Wait
-    }
-
-    /// Refuses a command after a failure, or makes it a job of a long pipeline.
+    /// Decides whether a pipeline that has waited runs as jobs. Returns whether a command is refused after a failure.
     #[inline(never)]
     fn follow_pipeline(
         &mut self,
@@ -239,14 +344,15 @@ impl Core {
         command: CommandId,
         action: &Action<'_>,
         request: &Request<'_>,
-    ) -> Option<Way> {
-        let run = self.run_of(self.connections.router.conns.get(conn)?, command, action);
-        if self.refuse_after_failure(conn, run, action, request) {
-            return Some(Way::Answered);
+    ) -> Choice<bool> {
+        if self.connection(conn).order.failed != Failed::None
+            && self.follows_failure(conn, command, action, request)
+        {
+            return Ok(true);
         }
         let (bytes, later_bytes) = (self.connections.request_bytes(), self.connections.later_bytes());
         let has_room = self.has_room_for_pipelines();
-        let connection = self.connections.router.conns.get_mut(conn)?;
+        let connection = self.connection_mut(conn);
         let (order, is_owed) = (&mut connection.order, !connection.ring.is_empty());
         if std::mem::take(&mut order.has_waited) {
             order.is_batching = later_bytes > ((LONG_COMMANDS - 1) * bytes).min(LONG_BYTES);
@@ -258,49 +364,31 @@ impl Core {
             order.is_batching = false;
             if is_owed {
                 order.has_waited = !has_room;
-                return Some(Way::Wait);
+                return Err(EarlierReplies);
             }
         }
-        let is_exec = matches!(action, Action::Transaction(TransactionAsk::Exec));
-        let is_block_job =
-            is_exec && self.connections.transaction(conn).is_some_and(|it| self.is_batched_block(conn, it));
-        if !(is_block_job || self.joins_batch(conn, action)) {
-            return None;
-        }
-        if self.must_delay_job(conn) {
-            return Some(Way::Wait);
-        }
-        self.connections.router.conns.get_mut(conn)?.order.run = run;
-        Some(if is_exec { Way::Usual } else { Way::Job })
+        Ok(false)
     }
 
-    /// Refuses a write, script or message that follows a failed command. Returns whether it did.
-    fn refuse_after_failure(
+    /// Whether a command is a write, script or message that must be refused, because an earlier one has failed.
+    #[cold]
+    fn follows_failure(
         &mut self,
         conn: ConnId,
-        run: Run,
+        command: CommandId,
         action: &Action<'_>,
         request: &Request<'_>,
     ) -> bool {
-        let connection = self.connections.router.conns.get_mut(conn);
-        let Some(connection) = connection.filter(|it| it.order.failed != Failed::None) else { return false };
-        let label = connection.session.last;
-        let is_refused = connection.order.follow_failure(run, request_bytes(request))
+        let run = self.run_of(self.connection(conn), command, (action, request));
+        self.connection_mut(conn).order.follow_failure(run, request_bytes(request))
             && match action {
                 // An EXEC without a valid block fails by itself.
                 Action::Transaction(TransactionAsk::Exec) => {
                     self.connections.transaction(conn).is_some_and(|it| it.is_open() && !it.is_aborted())
                 }
                 Action::Script(ScriptAsk::Run { .. }) => true,
-                _ => run == Run::Messages || may_write(label),
-            };
-        if is_refused {
-            if matches!(action, Action::Transaction(_)) {
-                self.connections.take_transaction(conn);
+                _ => run == Run::Messages || may_write(Label::of(command, request)),
             }
-            self.connections.refuse(conn, &CommandError::Text(EARLIER_COMMAND_FAILED));
-        }
-        is_refused
     }
 
     /// Whether the pipeline of a connection runs as jobs.
@@ -310,9 +398,10 @@ impl Core {
     }
 
     /// Whether a command becomes one of those jobs. A job reads at the leaders, so replica reads stay out.
+    #[inline]
     pub(super) fn joins_batch(&self, conn: ConnId, action: &Action<'_>) -> bool {
-        may_batch(action)
-            && self.is_batching(conn)
+        self.is_batching(conn)
+            && may_batch(action)
             && !self.connections.router.conns.get(conn).is_some_and(|it| self.reads_from_replicas(it, action))
     }
 
@@ -332,57 +421,6 @@ impl Core {
 
     pub(super) fn runs_as_job(&self, conn: ConnId, block: &Transaction) -> bool {
         self.needs_coordinator(block) || self.is_batched_block(conn, block)
-    }
-
-    /// Runs a command as a job.
-    #[inline(never)]
-    pub(super) fn batch(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        action: Action<'_>,
-        request: Request<'_>,
-    ) -> Flow {
-        match action {
-            Action::PubSub(ask) => self.batch_message(conn, command, ask, &request),
-            Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
-                return Flow::Wait;
-            }
-            _ => match operation_of(&action) {
-                Some(operation) => self.batch_operation(conn, command, operation),
-                None if self.connections.is_owed(conn) => return Flow::Wait,
-                None => return self.act(conn, command, action, request),
-            },
-        }
-        Flow::Next
-    }
-
-    fn batch_message(&mut self, conn: ConnId, command: CommandId, ask: PubSubAsk, request: &Request<'_>) {
-        if let Err(error) = self.bus().admit() {
-            self.connections.refuse(conn, &error);
-        } else if !self.refuse_sharded(conn, ask, request) {
-            let (program, bytes) = (Rc::new(Placeholder), request_bytes(request));
-            let job = Job { program, declared: Footprint::default(), is_shared: false, bytes };
-            self.submit_block(conn, command, job, ReplyPlan::of_deferred(ask, request));
-        }
-    }
-
-    fn batch_operation(&mut self, conn: ConnId, command: CommandId, operation: OperationBuf) {
-        if self.redirect_span(conn, Span::of_operation(operation.as_operation()))
-            || self.refuse_job(conn, command)
-        {
-            return;
-        }
-        let job = self.job_of(conn, operation);
-        let connection =
-            self.connections.router.conns.get_mut(conn).expect("a command comes from a connection");
-        let (place, follows_writes) = (connection.ring.next_place(), connection.awaits_writes());
-        connection.replica_reads.iter_mut().for_each(|state| state.note(place, conn::Way::Leader));
-        let waiter = self.connections.take_place(conn, command);
-        self.submit_job(conn, job, waiter);
-        if follows_writes {
-            self.coordinator.batch_last_with_writes();
-        }
     }
 
     /// PINION ORDER [STRICT | RELAXED]

@@ -7,7 +7,6 @@ use pinion_runtime::ConnId;
 use pinion_state::Key;
 
 use super::Core;
-use crate::connection::Flow;
 use crate::pubsub;
 
 impl Core {
@@ -17,8 +16,8 @@ impl Core {
         pubsub::Context { bus, connections, cluster, live, clock, groups: owner }
     }
 
-    /// Looks at a command before it begins, while this core has a subscriber or a tracking client.
-    /// Returns `Some` if the command is answered.
+    /// Looks at a command before it begins, while this core has a subscriber or a tracking client. Returns the error of
+    /// a command that a subscriber may not send.
     #[cold]
     pub(super) fn screen(
         &mut self,
@@ -26,56 +25,33 @@ impl Core {
         command: CommandId,
         action: &Action<'_>,
         request: &Request<'_>,
-    ) -> Option<Flow> {
-        let connection = self.connections.router.conns.get_mut(conn)?;
-        if !connection.is_in_subscriber_mode() {
-            self.connections.track_command(
-                conn,
-                command,
-                matches!(action, Action::Transaction(pinion_command::TransactionAsk::Exec)),
-                request,
-            );
+    ) -> Option<CommandError<'static>> {
+        if !self.connection(conn).is_in_subscriber_mode() {
+            let is_exec = matches!(action, Action::Transaction(pinion_command::TransactionAsk::Exec));
+            self.connections.track_command(conn, command, is_exec, request);
             return None;
         }
-        let label = Label::of(command, request);
-        match action {
+        let is_allowed = matches!(
+            action,
             Action::PubSub(PubSubAsk::Subscribe(_) | PubSubAsk::Unsubscribe(_))
-            | Action::Local(Local::Quit | Local::Reset) => return None,
-            Action::Local(Local::Ping) if request.len() > 2 => return None,
-            Action::Local(Local::Ping) => {
-                connection.session.last = label;
-                connection.begin(label);
-                self.connections.answer(conn, |encoder| {
-                    encoder.array(2);
-                    encoder.bulk(b"pong");
-                    encoder.bulk(request.get(1).unwrap_or_default());
-                });
-            }
-            _ => {
-                connection.begin(label.rejected());
-                let allowed = "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
-                self.connections.refuse(
-                    conn,
-                    &CommandError::Quoting("ERR Can't execute '", label.name().as_bytes(), allowed),
-                );
-            }
-        }
-        Some(Flow::Next)
+                | Action::Local(Local::Quit | Local::Reset | Local::Ping)
+        );
+        let allowed =
+            "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
+        (!is_allowed).then(|| {
+            CommandError::Quoting(
+                "ERR Can't execute '",
+                Label::of(command, request).name().as_bytes(),
+                allowed,
+            )
+        })
     }
 
     #[inline(never)]
-    pub(super) fn pubsub(&mut self, conn: ConnId, ask: PubSubAsk, request: Request<'_>) -> Flow {
-        if self.connections.is_owed(conn) && (!ask.is_query() || self.bus().is_window_full()) {
-            return Flow::Wait;
-        }
-        if self.refuse_sharded(conn, ask, &request) {
-            return Flow::Next;
-        }
+    pub(super) fn pubsub(&mut self, conn: ConnId, ask: PubSubAsk, request: Request<'_>) {
         match ask {
+            _ if self.refuse_sharded(conn, ask, &request) => {}
             PubSubAsk::Subscribe(space) => {
-                if !self.bus().is_announced(conn, space, &request) {
-                    return self.connections.pause_client(conn);
-                }
                 self.connections.subscribe(conn, space, &request, self.bus.table_bytes_max)
             }
             PubSubAsk::Unsubscribe(space) => self.connections.unsubscribe(conn, space, &request),
@@ -88,23 +64,33 @@ impl Core {
             },
             _ => self.bus().query(conn, ask, &request),
         }
-        Flow::Next
     }
 
-    /// In cluster mode, refuses sharded channels of several slots or of another node. Returns whether it did.
-    pub(super) fn refuse_sharded(&mut self, conn: ConnId, ask: PubSubAsk, request: &Request<'_>) -> bool {
+    /// In cluster mode, the error for sharded channels of several slots or of another node.
+    pub(super) fn sharded_refusal(
+        &self,
+        conn: ConnId,
+        ask: PubSubAsk,
+        request: &Request<'_>,
+    ) -> Option<String> {
         let count = match ask {
-            _ if !self.cluster.is_advertised() => return false,
+            _ if !self.cluster.is_advertised() => return None,
             PubSubAsk::Subscribe(Space::Shard) => request.len(),
             PubSubAsk::Publish(Space::Shard) => 1,
             // A subscription outlives a change of leader, so SUNSUBSCRIBE is never redirected.
-            _ => return false,
+            _ => return None,
         };
         let slot = Key::new(request.arg(1)).slot();
         if request.args(1).take(count).any(|channel| Key::new(channel).slot() != slot) {
-            self.connections.refuse(conn, &CommandError::CrossSlot);
-            return true;
+            return Some("CROSSSLOT Keys in request don't hash to the same slot".to_owned());
         }
-        self.redirect(conn, slot)
+        self.redirection(conn, slot)
+    }
+
+    /// Answers with that error. Returns whether it did.
+    pub(super) fn refuse_sharded(&mut self, conn: ConnId, ask: PubSubAsk, request: &Request<'_>) -> bool {
+        let Some(text) = self.sharded_refusal(conn, ask, request) else { return false };
+        self.connections.answer(conn, |encoder| encoder.error(text.as_bytes()));
+        true
     }
 }

@@ -73,13 +73,7 @@ impl Core {
             let job = Job::of_operation(&self.coordinator.link, keyspace, operation);
             // Reads share the batches of the writes around them. A WATCH gets its timestamp in that way.
             let is_shared = job.is_shared && writers.binary_search(&conn).is_err();
-            let flight = self.start_job(conn, Job { is_shared, ..job }, waiter, Position::Unordered);
-            let router = &mut self.connections.router;
-            if let Some((group, connection)) =
-                router.flights.get(flight).writes.zip(router.conns.get_mut(conn))
-            {
-                connection.wrote(group, 0, flight, 0);
-            }
+            self.start_job(conn, Job { is_shared, ..job }, waiter, Position::Unordered);
         }
     }
 

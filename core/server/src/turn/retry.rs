@@ -1,14 +1,11 @@
 //! Delays the commands of a cluster member that a retry would otherwise reorder or fail.
 
-use pinion_cluster::routing::route::key_of_write;
-use pinion_command::{Action, CommandError, CommandId, Label, TransactionAsk};
-use pinion_io::planted;
-use pinion_protocol::resp::Request;
+use pinion_command::{Action, CommandError, TransactionAsk};
 use pinion_runtime::ConnId;
 
 use super::Core;
-use crate::connection::Flow;
-use crate::connection::conn::PendingReads;
+use super::order::Choice;
+use crate::connection::conn::WaitReason;
 
 const TOO_MUCH_KEPT: CommandError<'static> =
     CommandError::Text("TRYAGAIN too many requests wait for their groups: try again later");
@@ -47,49 +44,27 @@ pub(super) fn access_of(action: &Action<'_>) -> Access {
     }
 }
 
-/// Whether a write may change what one of `reads` looks at.
-fn conflicts(reads: &PendingReads, write: &Action<'_>) -> bool {
-    match write {
-        Action::Write(command) if let Some(key) = key_of_write(command) => reads.may_touch(|each| each(key)),
-        Action::Keyed(keyed) => reads.may_touch(|each| keyed.keys().for_each(each)),
-        Action::Operation(operation) => reads.may_touch(|each| operation.as_operation().for_each_key(each)),
-        _ => !reads.is_empty(),
-    }
-}
-
 impl Core {
-    /// What becomes of a command that must not begin now.
-    #[inline(never)]
-    pub(super) fn delay(
+    /// Lets a command wait while a retry could reorder it. Returns the error of a write that could not be kept for one.
+    pub(super) fn await_retries(
         &mut self,
         conn: ConnId,
-        command: CommandId,
         action: &Action<'_>,
-        request: &Request<'_>,
-    ) -> Option<Flow> {
-        if self.user_lease.is_missing
-            && let Some(flow) = self.await_user_lease(conn, command, action, request)
-        {
-            return Some(flow);
-        }
+    ) -> Choice<Option<CommandError<'static>>> {
         let (router, access) = (&mut self.connections.router, access_of(action));
-        let (retries, connection) = (router.flights.retries()?, router.conns.get_mut(conn)?);
+        let (Some(retries), Some(connection)) = (router.flights.retries(), router.conns.get_mut(conn)) else {
+            return Ok(None);
+        };
         let (reads, is_owed) = (&mut connection.reads, !connection.ring.is_empty());
         reads.follow(&connection.ring, retries.disturbances());
-        let must_wait = match access {
-            Access::Nothing => return None,
-            _ if is_owed && retries.is_over_budget() => true,
-            Access::Reads => reads.may_be_overtaken(retries.disturbances()),
-            Access::Writes => conflicts(reads, action) && !planted::is("retried-read-sees-later-write"),
-        };
-        if must_wait {
-            return Some(Flow::Wait);
+        match access {
+            Access::Nothing => Ok(None),
+            _ if is_owed && retries.is_over_budget() => Err(WaitReason::EarlierReplies),
+            Access::Reads if reads.may_be_overtaken(retries.disturbances()) => {
+                Err(WaitReason::EarlierReplies)
+            }
+            Access::Reads => Ok(None),
+            Access::Writes => Ok(retries.is_full().then_some(TOO_MUCH_KEPT)),
         }
-        if access == Access::Writes && retries.is_full() {
-            connection.begin(Label::of_command(command).rejected());
-            self.reject(conn, request, &TOO_MUCH_KEPT);
-            return Some(Flow::Next);
-        }
-        None
     }
 }

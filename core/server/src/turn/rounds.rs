@@ -3,16 +3,15 @@
 //! A write in a round is in the log before its result is known. So no write follows a command that may still fail for
 //! the size of its data, and the log holds at most one costly command of a connection.
 
-use pinion_cluster::routing::route::key_of_write;
 use pinion_command::{Action, Class, CommandId, KeyedKind};
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_shard::Admission;
-use pinion_state::operation::Program;
-use pinion_state::{Command, Key, Keyspace, List};
-use smallvec::SmallVec;
+use pinion_state::Keyspace;
+use pinion_wal::GroupId;
 
 use super::Core;
+use super::keys::with_program;
 use super::order::{BATCHED_BYTES_MAX, written_bytes};
 use crate::connection::conn::Connection;
 use crate::connection::conn::order::Run;
@@ -25,27 +24,20 @@ const ARGUMENT_GROWTH_BYTES: usize = 16;
 const SMALL_ARGUMENTS: usize = 16;
 const SMALL_BYTES: usize = 1 << 20;
 
-/// Passes each key of a write to `each`. Returns false if the action is not a write that a round can hold.
+/// Whether an action is a write that a round can hold.
 #[inline(always)]
-fn for_each_written_key<'a>(action: &'a Action<'_>, mut each: impl FnMut(Key<'a>)) -> bool {
+fn fits_round(action: &Action<'_>) -> bool {
     match action {
-        Action::Write(write) => return key_of_write(write).map(each).is_some(),
-        Action::Keyed(keyed)
-            if matches!(keyed.kind, KeyedKind::Del | KeyedKind::MSet | KeyedKind::MSetNx) =>
-        {
-            keyed.keys().for_each(each);
-        }
-        Action::BitField(field) if field.writes => each(field.key),
-        Action::Operation(operation) if operation.as_operation().writes() => {
+        Action::Write(_) => true,
+        Action::Keyed(keyed) => matches!(keyed.kind, KeyedKind::Del | KeyedKind::MSet | KeyedKind::MSetNx),
+        Action::BitField(field) => field.writes,
+        Action::Operation(operation) => {
             let operation = operation.as_operation();
-            if operation.can_run_in_steps() || operation.swaps_databases() || operation.has_pattern() {
-                return false;
-            }
-            operation.for_each_key(each);
+            operation.writes()
+                && !(operation.can_run_in_steps() || operation.swaps_databases() || operation.has_pattern())
         }
-        _ => return false,
+        _ => false,
     }
-    true
 }
 
 /// Whether the request of a write shows that it cannot exceed a size limit.
@@ -99,25 +91,40 @@ impl Core {
         action: &Action<'_>,
         request: &Request<'_>,
     ) -> Result<u32, Admission> {
-        let (routes, mut places) = (&self.cluster.routes, None);
-        let mut positions = SmallVec::<u64, 4>::new();
-        let is_write = for_each_written_key(action, |key| {
-            let place = routes.place_of(key.slot());
-            places = Some(places.map_or((place, true), |(first, is_one)| (first, is_one && place == first)));
-            positions.push(key.position().0);
-        });
-        let (true, Some((place, true))) = (is_write, places) else { return Err(Admission::Closed) };
+        if !fits_round(action) {
+            return Err(Admission::Closed);
+        }
+        let (routes, mut first, mut is_one_group) = (&self.cluster.routes, None, true);
+        action.for_each_key(
+            #[inline(always)]
+            |key| {
+                let place = routes.place_of(key.slot());
+                is_one_group &= *first.get_or_insert(place) == place;
+            },
+        );
+        let place = first.filter(|_| is_one_group).ok_or(Admission::Closed)?;
         if routes.at(place).core != self.settings.core {
             return Err(Admission::Closed);
         }
         let (target, bytes) = (routes.target_at(place), self.encoded_bytes(action, request));
         match self.exchange.round_admission(&self.owner, place, target, bytes) {
             Admission::Open => {}
-            Admission::HasClaims if !positions.iter().any(|&at| self.owner.is_claimed(target.0, at)) => {}
+            Admission::HasClaims if !self.has_claimed_key(target.0, action) => {}
             admission => return Err(admission),
         }
-        positions.iter().for_each(|&position| self.exchange.note_round_key(position));
+        action.for_each_key(
+            #[inline(always)]
+            |key| self.exchange.note_round_key(key.position().0),
+        );
         Ok(place)
+    }
+
+    /// Whether a transaction has claimed a key of an action.
+    #[inline(never)]
+    fn has_claimed_key(&self, group: GroupId, action: &Action<'_>) -> bool {
+        let mut is_claimed = false;
+        action.for_each_key(|key| is_claimed |= self.owner.is_claimed(group, key.position().0));
+        is_claimed
     }
 
     /// Adds an admitted write to the round.
@@ -129,31 +136,25 @@ impl Core {
         (action, request): (&Action<'_>, &Request<'_>),
         place: u32,
     ) {
-        let (items, fields): (SmallVec<&[u8], 8>, _);
-        let write = match action {
-            Action::Write(write) => Program::Command(*write),
-            Action::Operation(operation) => Program::Operation(operation.as_operation()),
-            Action::Keyed(keyed) => {
-                items = (0..keyed.len()).flat_map(|index| keyed.items(index)).collect();
-                Program::Command(keyed.write(List::new(&items)).expect("it was admitted as a write"))
-            }
-            Action::BitField(field) => {
-                fields = field.packed();
-                Program::Command(Command::BitField { key: field.key, fields: &fields })
-            }
-            _ => unreachable!("it was admitted as a write"),
-        };
         let is_bounded = is_bounded(command, action, request, self.connections.request_bytes());
         let router = &mut self.connections.router;
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
+        connection.begin_command(command, request, self.clock.tracking);
         let sequence = connection.ring.take_place(connection.arrivals.ticks());
         connection.order.run = Run::Local;
         connection.order.open_ended = (!is_bounded).then_some(sequence);
         let waiter = pinion_cluster::waiter::Waiter::Conn { conn, place: sequence, command };
         let (target, keyspace) =
             (self.cluster.routes.target_at(place), Keyspace::of_database(connection.session.client.database));
-        let written = self.exchange.join_round((target, keyspace), &write, waiter, &mut router.flights);
-        connection.wrote(target.0, self.clock.turn, written.flight, written.position);
+        connection.wrote(target.0);
+        with_program(
+            action,
+            #[inline(always)]
+            |write| self.exchange.join_round((target, keyspace), write, waiter, &mut router.flights),
+        );
         router.counters.writes += 1;
+        if self.connections.is_monitored() {
+            self.connections.show(conn, command, request);
+        }
     }
 }

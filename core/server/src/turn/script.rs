@@ -12,18 +12,11 @@ use pinion_state::operation::OperationBuf;
 use pinion_state::transaction::Scope;
 
 use super::Core;
-use crate::connection::Flow;
 use crate::pubsub::Count;
 
 impl Core {
     #[inline(never)]
-    pub(super) fn script(
-        &mut self,
-        conn: ConnId,
-        command: CommandId,
-        ask: ScriptAsk,
-        request: Request<'_>,
-    ) -> Flow {
+    pub(super) fn script(&mut self, conn: ConnId, command: CommandId, ask: ScriptAsk, request: Request<'_>) {
         let core = if let ScriptAsk::Run { key_count, .. } = ask {
             self.core_for_script(conn, key_count, &request)
         } else {
@@ -32,9 +25,9 @@ impl Core {
         match ask {
             ScriptAsk::Kill { functions } => {
                 self.connections.answer(conn, |encoder| self.scripts.busy.kill(functions, encoder));
-                return Flow::Next;
+                return;
             }
-            _ if core.is_none() && self.must_delay_job(conn) => return Flow::Wait,
+
             ScriptAsk::Run { key_count, .. }
                 if self.cluster.redirects()
                     && self.redirect_span(
@@ -42,13 +35,13 @@ impl Core {
                         Span::of_keys(request.args(3).take(key_count).map(Key::new)),
                     ) =>
             {
-                return Flow::Next;
+                return;
             }
             _ => {}
         }
         if let Some(core) = core {
             self.ship_script(conn, command, core, &request);
-            return Flow::Next;
+            return;
         }
         let step = BlockCommand::script(ask, &request, self.databases(conn).selected);
         if !self.refuse_job(conn, command) {
@@ -56,7 +49,6 @@ impl Core {
             let waiter = self.connections.take_place(conn, command);
             self.submit_job(conn, job, waiter);
         }
-        Flow::Next
     }
 
     /// The job of steps that include a script.

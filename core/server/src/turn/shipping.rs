@@ -96,7 +96,7 @@ impl Core {
         router.flights.join(flight, waiter);
         router.counters.writes += 1;
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
-        connection.wrote(group, 0, flight, 0);
+        connection.wrote(group);
         connection.lanes = u64::MAX;
         connection.fence.get_or_insert_with(Fence::default).shipped.get_or_insert((core, 0)).1 +=
             bytes_of(request);

@@ -12,8 +12,7 @@ use pinion_state::operation::keyspace::Watch;
 use pinion_state::operation::{Encode, Sequence};
 
 use super::Core;
-use crate::connection::Flow;
-use crate::connection::conn::{ClientNames, Connection, Fence};
+use crate::connection::conn::{ClientNames, Fence};
 use crate::connection::gathering::Shape;
 
 const EXEC: CommandId = CommandId::named("exec").expect("it is in the table");
@@ -33,7 +32,7 @@ const fn is_flush(action: &Action<'_>) -> bool {
 }
 
 impl Core {
-    pub(super) fn transaction(&mut self, conn: ConnId, ask: TransactionAsk, request: Request<'_>) -> Flow {
+    pub(super) fn transaction(&mut self, conn: ConnId, ask: TransactionAsk, request: Request<'_>) {
         let transaction = self.connections.transaction(conn);
         let error = match (ask, transaction.is_some_and(Transaction::is_open)) {
             (TransactionAsk::Multi, true) => "ERR MULTI calls can not be nested",
@@ -41,35 +40,18 @@ impl Core {
             (TransactionAsk::Exec, false) => "ERR EXEC without MULTI",
             (TransactionAsk::Discard, false) => "ERR DISCARD without MULTI",
             (TransactionAsk::Once(_), _) => "ERR PINION ONCE works only inside MULTI",
-            (TransactionAsk::Exec, true) => {
-                if transaction.is_some_and(|open| self.runs_as_job(conn, open)) && self.must_delay_job(conn) {
-                    return Flow::Wait;
-                }
-                // The key counts of INFO must include the connection's earlier writes.
-                if transaction.is_some_and(Transaction::has_info)
-                    && self.connections.router.conns.get(conn).is_some_and(Connection::awaits_writes)
-                {
-                    return Flow::Wait;
-                }
-                self.exec(conn);
-                return Flow::Next;
-            }
-            (TransactionAsk::Watch, false) => {
-                self.watch(conn, &request);
-                return Flow::Next;
-            }
+            (TransactionAsk::Exec, true) => return self.exec(conn),
+            (TransactionAsk::Watch, false) => return self.watch(conn, &request),
             (TransactionAsk::Multi | TransactionAsk::Discard | TransactionAsk::Unwatch, _) => {
                 match ask {
                     TransactionAsk::Multi => self.connections.change_transaction(conn, Transaction::open),
                     _ => drop(self.connections.take_transaction(conn)),
                 }
-                self.connections.answer(conn, |encoder| encoder.ok());
-                return Flow::Next;
+                return self.connections.answer(conn, |encoder| encoder.ok());
             }
         };
         // These errors leave the transaction as it is.
         self.connections.answer(conn, |encoder| encoder.error(error.as_bytes()));
-        Flow::Next
     }
 
     /// Queues a command. `action` is `None` if its arguments are invalid.

@@ -3,6 +3,8 @@
 //! Valid logins and status reports go on. Other logins, commands on data and admin commands wait for the lease, for
 //! at most `request-timeout`. A member has no lease until the feature level has risen to [`Level::MIN`].
 
+use super::order::Choice;
+use crate::connection::conn::WaitReason;
 use pinion_command::acl::{DEFAULT, shared};
 use pinion_command::{Action, ClientAsk, CommandError, CommandId, Label, Local, PubSubAsk};
 use pinion_io::Mono;
@@ -12,7 +14,7 @@ use pinion_state::members::Level;
 
 use super::Core;
 use super::retry::{Access, access_of};
-use crate::connection::{Connections, Flow};
+use crate::connection::Connections;
 
 /// While clients wait, the core looks at the lease this often.
 const POLL_MS: u64 = 10;
@@ -117,7 +119,7 @@ impl Core {
         })
     }
 
-    /// What becomes of a command while the lease is missing.
+    /// Pauses a command while the lease is missing. Returns its error once it has waited for too long.
     #[cold]
     pub(super) fn await_user_lease(
         &mut self,
@@ -125,14 +127,16 @@ impl Core {
         command: CommandId,
         action: &Action<'_>,
         request: &Request<'_>,
-    ) -> Option<Flow> {
+    ) -> Choice<Option<CommandError<'static>>> {
         let spec = Label::of(command, request).spec();
         let is_admin = spec.is_some_and(|spec| spec.has_flag("admin") && !WITHOUT_LEASE.contains(&spec.name));
         // The user or its password may be new. Clients do not retry after WRONGPASS.
         let is_unknown_login = login_of(action, request)
             .is_some_and(|(user, password)| self.access.users.authenticate(user, password).is_none());
         let must_wait = needs_lease(action) || is_unknown_login || is_admin && !self.is_local_operator(conn);
-        let connection = self.connections.router.conns.get_mut(conn).filter(|_| must_wait)?;
+        let Some(connection) = self.connections.router.conns.get_mut(conn).filter(|_| must_wait) else {
+            return Ok(None);
+        };
         let now = self.clock.now.mono;
         let known = connection.lease_deadline.filter(|at| now < at.plus_millis(2 * RECHECK_MS));
         let deadline = known.unwrap_or(now.plus_millis(self.live.request_timeout_ms));
@@ -140,15 +144,12 @@ impl Core {
         let is_down = self.cluster.is_cut_off();
         if now < deadline && !is_down {
             self.user_lease.next_recheck.get_or_insert(now.plus_millis(RECHECK_MS));
-            return Some(self.connections.pause_client(conn));
+            return Err(WaitReason::Paused);
         }
-        connection.begin(Label::of_command(command).rejected());
-        let error = match is_down {
+        Ok(Some(match is_down {
             true => CommandError::Text("CLUSTERDOWN The cluster is down"),
             false if self.level() < Level::MIN => NO_LEVEL,
             false => NO_LEASE,
-        };
-        self.reject(conn, request, &error);
-        Some(Flow::Next)
+        }))
     }
 }

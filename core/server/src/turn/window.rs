@@ -1,53 +1,40 @@
-//! Parses the next window of a connection: some [direct reads](super::direct), and at most one other command.
+//! Parses and starts the next window of a connection: up to 16 [direct reads](super::direct) and writes that join the
+//! [round](super::rounds), and at most one other command.
 //!
-//! The reads are parsed first and answered together, so that their cache misses overlap. Any other command may change
-//! how the following ones are resolved, so it ends the window. Parsing has no effect by itself. If a read cannot be
-//! answered, the commands after it are parsed again later.
+//! Consecutive reads are parsed first and answered together, so that their cache misses overlap. Any other command may
+//! change how the following ones are resolved, so it ends the window. Parsing has no effect by itself. If a read cannot
+//! be answered, the commands after it are parsed again later.
+
+use std::ops::{ControlFlow, Range};
 
 use pinion_command::{Action, CommandId, resolve};
 use pinion_protocol::resp::{Next, Parser, Request};
 use pinion_runtime::ConnId;
-use pinion_state::Read;
-use pinion_state::operation::OperationBuf;
 use smallvec::SmallVec;
 
 use super::Core;
 use super::dispatch::Resolved;
+use super::order::Way;
+use crate::connection::Connections;
 use crate::connection::intake::{Arena, Progress, Server, WINDOW_COMMANDS};
-use crate::connection::{Connections, Flow};
 
-/// A read whose group lives on this core.
+/// The reads of a window are answered once they have this many keys.
+const WINDOW_KEYS: usize = 64;
+
+/// A read whose groups live on this core.
 pub(super) struct Slot<'a> {
     pub command: CommandId,
-    read: Parsed<'a>,
+    pub action: Action<'a>,
     pub request: Request<'a>,
-    /// The place of its group in the routes.
-    pub place: u32,
-    /// The offset in the input after its request.
-    pub end: usize,
+    /// Its bytes in the input.
+    pub span: Range<usize>,
 }
 
-/// The two kinds of [`Action`] that a slot can hold, in less memory.
-enum Parsed<'a> {
-    Read(Read<'a>),
-    Operation(OperationBuf),
-}
-
-impl Slot<'_> {
-    #[inline]
-    pub fn read(&self) -> Read<'_> {
-        match &self.read {
-            Parsed::Read(read) => *read,
-            Parsed::Operation(operation) => Read::Operation { operation: operation.as_operation() },
-        }
-    }
-
-    fn action(&self) -> Action<'_> {
-        match &self.read {
-            Parsed::Read(read) => Action::Read(*read),
-            Parsed::Operation(operation) => Action::Operation(operation.clone()),
-        }
-    }
+/// The reads that are parsed and not answered.
+#[derive(Default)]
+struct Reads<'a> {
+    slots: SmallVec<Slot<'a>, WINDOW_COMMANDS>,
+    key_count: usize,
 }
 
 impl Server for Core {
@@ -58,47 +45,54 @@ impl Server for Core {
 
     fn run_window(&mut self, conn: ConnId, input: &[u8], start: usize, arena: &mut Arena) -> Progress {
         const THERE: &str = "the intake has found the connection";
-        let limits = self.connections.limits(self.connections.router.conns.get(conn).expect(THERE));
-        let mut reads = SmallVec::<Slot<'_>, WINDOW_COMMANDS>::new();
-        let (mut at, mut reads_max) = (start, 0);
-        for arguments in arena {
+        let connection = self.connections.router.conns.get(conn).expect(THERE);
+        let limits = self.connections.limits(connection);
+        let commands_max = connection.window_commands(self.connections.router.is_crowded());
+        let (mut reads, mut at) = (Reads::default(), start);
+        let mut progress = None;
+        for arguments in &mut arena[..commands_max] {
             let connection = self.connections.router.conns.get_mut(conn).expect(THERE);
-            let (request, end) = match connection.parser.next(&input[at..], arguments, &limits) {
-                Next::Request { request, consumed } => (request, at + consumed),
+            let (request, span) = match connection.parser.next(&input[at..], arguments, &limits) {
+                Next::Request { request, consumed } => (request, at..at + consumed),
                 Next::Incomplete { consumed, need } => {
-                    let stop = self.answer_reads(conn, &reads, start, input.len());
-                    return stop.unwrap_or(Progress::Incomplete { at: at + consumed, need });
+                    progress = Some(Progress::Incomplete { at: at + consumed, need });
+                    break;
                 }
                 Next::Broken { error } => {
-                    return self
-                        .answer_reads(conn, &reads, start, input.len())
-                        .unwrap_or(Progress::Broken(error));
+                    progress = Some(Progress::Broken(error));
+                    break;
                 }
             };
-            let mut resolved = resolve(request, &connection.session.client.identity);
-            let place =
-                resolved.as_ref().ok().and_then(|(command, action)| self.place_of_direct(*command, action));
-            if place.is_some() && reads.is_empty() {
-                reads_max = self.direct_reads_max(conn);
+            at = span.end;
+            let resolved = resolve(request, &connection.session.client.identity);
+            let key_count =
+                resolved.as_ref().map_or(0, |(command, action)| self.local_keys(*command, action));
+            match resolved {
+                Ok((command, action))
+                    if key_count > 0 && (reads.key_count > 0 || self.may_read_directly(conn)) =>
+                {
+                    reads.slots.push(Slot { command, action, request, span });
+                    reads.key_count += key_count;
+                }
+                mut resolved => {
+                    if let ControlFlow::Break(stop) = self.answer_reads(conn, &mut reads, input.len()) {
+                        return stop;
+                    }
+                    if let ControlFlow::Break(stop) =
+                        self.run_command(conn, (&request, &mut resolved), span, input.len())
+                    {
+                        return stop;
+                    }
+                }
             }
-            let (Some(place), Ok((command, action)), 1..) = (place, &mut resolved, reads_max) else {
-                if let Some(stop) = self.answer_reads(conn, &reads, start, input.len()) {
-                    return stop;
-                }
-                return self.run_command(conn, (&request, &mut resolved), at..end, input.len());
-            };
-            let read = match action {
-                Action::Read(read) => Parsed::Read(*read),
-                Action::Operation(operation) => Parsed::Operation(operation.take()),
-                _ => unreachable!("only reads have a place"),
-            };
-            reads.push(Slot { command: *command, read, request, place, end });
-            at = end;
-            if reads.len() == reads_max || at == input.len() {
+            if at == input.len() || reads.key_count >= WINDOW_KEYS {
                 break;
             }
         }
-        self.answer_reads(conn, &reads, start, input.len()).unwrap_or(Progress::Next(at))
+        self.answer_reads(conn, &mut reads, input.len())
+            .break_value()
+            .or(progress)
+            .unwrap_or(Progress::Next(at))
     }
 
     fn execute_reads(&mut self) {
@@ -108,43 +102,62 @@ impl Server for Core {
 }
 
 impl Core {
-    /// Returns where the window stops, unless all its reads are done.
+    /// Breaks with the end of the window, unless all its reads are done.
     #[inline(always)]
     fn answer_reads(
         &mut self,
         conn: ConnId,
-        reads: &[Slot<'_>],
-        start: usize,
+        reads: &mut Reads<'_>,
         input_bytes: usize,
-    ) -> Option<Progress> {
-        if reads.is_empty() {
-            return None;
+    ) -> ControlFlow<Progress> {
+        if reads.key_count == 0 {
+            return ControlFlow::Continue(());
         }
-        let (done, must_queue) = self.read_directly(conn, reads);
-        let next = reads.get(done)?;
-        // The parser may have begun a request after the reads.
-        self.connections.router.conns.get_mut(conn)?.parser = Parser::new();
-        let at = done.checked_sub(1).map_or(start, |last| reads[last].end);
-        if !must_queue {
-            return Some(Progress::Next(at));
+        let (done, must_queue) = self.read_directly(conn, &reads.slots, std::mem::take(&mut reads.key_count));
+        if done == reads.slots.len() {
+            reads.slots.clear();
+            return ControlFlow::Continue(());
         }
-        let resolved = &mut Ok((next.command, next.action()));
-        Some(self.run_command(conn, (&next.request, resolved), at..next.end, input_bytes))
+        ControlFlow::Break(self.stop_at(conn, reads.slots.swap_remove(done), must_queue, input_bytes))
     }
 
-    /// Starts the command that has the bytes `span` of the input.
+    /// Ends a window at a read that was not answered.
+    #[inline(never)]
+    fn stop_at(&mut self, conn: ConnId, slot: Slot<'_>, must_queue: bool, input_bytes: usize) -> Progress {
+        let Slot { command, action, request, span } = slot;
+        // The parser may have begun a request after the reads.
+        self.connections.router.conns.get_mut(conn).into_iter().for_each(|it| it.parser = Parser::new());
+        if !must_queue {
+            return Progress::Next(span.start);
+        }
+        let flow = self.run_command(conn, (&request, &mut Ok((command, action))), span.clone(), input_bytes);
+        flow.break_value().unwrap_or(Progress::Next(span.end))
+    }
+
+    /// Starts the command that has the bytes `span` of the input. The window continues only after a write in the round.
     #[inline(never)]
     fn run_command<'a>(
         &mut self,
         conn: ConnId,
         (request, resolved): (&Request<'a>, &mut Resolved<'a>),
-        span: std::ops::Range<usize>,
+        span: Range<usize>,
         input_bytes: usize,
-    ) -> Progress {
+    ) -> ControlFlow<Progress> {
+        self.is_stirred = true;
         self.connections.begin_request(conn, span.clone(), input_bytes);
-        match self.dispatch(conn, request, resolved) {
-            Flow::Next => Progress::Next(span.end),
-            Flow::Wait => Progress::Wait(span.start),
+        if let Ok((_, action)) = resolved {
+            self.make_room_in_round(action, request);
         }
+        self.check_growth(request, resolved);
+        match (self.choose_way(conn, request, resolved), &*resolved) {
+            (Err(reason), _) => return ControlFlow::Break(Progress::Wait(span.start, reason)),
+            (Ok(Way::Round(place)), Ok((command, action))) => {
+                self.join_round(conn, *command, (action, request), place);
+                return ControlFlow::Continue(());
+            }
+            (Ok(way), Ok((command, action))) => self.dispatch(conn, *command, (action, request), way),
+            (Ok(_), Err(error)) => self.fail(conn, error, request),
+        }
+        ControlFlow::Break(Progress::Next(span.end))
     }
 }

@@ -364,8 +364,8 @@ fn bugs_in_retries_are_caught() {
         ("evicted-replies-dropped", "a_pipeline_of_large_pops_survives_the_loss_of_its_leader"),
         ("replies-not-stored", "a_reply_outlasts_a_flush_and_a_restart"),
         ("retry-overtaken", "a_write_does_not_overtake_one_that_is_retried"),
-        ("read-misses-retried-write", "a_read_sees_an_earlier_write_that_is_retried"),
-        ("retried-read-sees-later-write", "a_retried_read_sees_no_later_write_of_its_connection"),
+        ("read-forgets-own-write", "a_read_sees_an_earlier_write_that_is_retried"),
+        ("read-forgets-own-write", "a_retried_read_sees_no_later_write_of_its_connection"),
         ("lost-pop-not-inquired", "a_blocked_pop_whose_reply_was_lost_gets_its_element"),
     ] {
         pinion_io::planted::assert_caught(bug, &[&format!("nodes::retries::{test}")]);

@@ -91,7 +91,7 @@ impl Session {
                         return (said, true);
                     }
                 }
-                Ok((_, Action::Judge { verdict, .. })) => said.push(Said::Judged(verdict)),
+                Ok((_, Action::Judge { verdict, .. })) => said.push(Said::Judged(*verdict)),
                 Ok((id, _)) => said.push(Said::Owner(id)),
                 Err(error) => {
                     error.encode(&mut Encoder::new(&mut self.out, self.client.protocol));

@@ -84,7 +84,7 @@ impl Item {
     }
 
     /// Decodes the item. `data` is its entry.
-    #[inline]
+    #[inline(always)]
     pub fn open<'d>(&self, data: &'d [u8]) -> Result<Work<'d>, BatchError> {
         let bytes = &data[self.span.clone()];
         let work = match self.kind {
@@ -133,7 +133,7 @@ impl Reading {
     }
 
     /// The next command of the entry. The first of a batch moves time in `state` forward.
-    #[inline]
+    #[inline(always)]
     pub fn next(&mut self, state: &mut State) -> Result<Option<Item>, HaltCause> {
         let header = match self.batch {
             Some(header) => header,

@@ -27,7 +27,7 @@ impl Apply {
         loop {
             let next = keys.by_ref().take(PREFETCH_COMMANDS);
             window.extend(
-                next.map(|(index, key)| (index, key.slot(), Prefetch::of_key(self.tree(), keyspace, &key))),
+                next.map(|(index, key)| (index, key.slot(), Prefetch::new(self.tree(), keyspace, key, None))),
             );
             if window.is_empty() {
                 return out;

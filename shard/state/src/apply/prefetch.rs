@@ -11,37 +11,36 @@ use crate::command::operation::{Operation, entry_name_of};
 use crate::encoding::row::Row;
 use crate::{Key, Keyspace};
 
-/// The progress of one command's prefetch.
-pub(crate) struct Prefetch<'a> {
+/// The progress of one key's prefetch.
+pub struct Prefetch<'a> {
+    pub key: Key<'a>,
     /// The metadata row, and later the member's row.
-    pub place: MetadataKey,
+    pub(super) place: MetadataKey,
     hint: Hint,
     /// Whether all memory of `place` has been requested.
     is_requested: bool,
     /// The member whose row comes next.
     member: Option<&'a [u8]>,
-    /// The key of an operation that has only one. It spares the later steps another decoding.
-    pub only_key: Option<Key<'a>>,
 }
 
 impl<'a> Prefetch<'a> {
-    /// Begins to prefetch the metadata row of a key.
-    #[inline]
-    pub fn of_key(tree: &Tree, keyspace: Keyspace, key: &Key<'_>) -> Self {
-        Self::of_place(tree, MetadataKey::new(keyspace, key))
-    }
-
-    /// Begins to prefetch the first rows of an operation, if it works on a collection.
-    #[inline(never)]
-    pub fn of_operation(tree: &Tree, keyspace: Keyspace, operation: Operation<'a>) -> Option<Self> {
-        let (key, member, is_only) = operation.first_key_and_member()?;
-        Some(Self { member, only_key: is_only.then_some(key), ..Self::of_key(tree, keyspace, &key) })
-    }
-
-    #[inline]
-    fn of_place(tree: &Tree, place: MetadataKey) -> Self {
+    /// Begins to prefetch the metadata row of a key, and then the row of its `member`.
+    #[inline(always)]
+    pub(super) fn new(tree: &Tree, keyspace: Keyspace, key: Key<'a>, member: Option<&'a [u8]>) -> Self {
+        let place = MetadataKey::new(keyspace, &key);
         tree.prefetch_slot(place.hash);
-        Self { place, hint: Hint::default(), is_requested: false, member: None, only_key: None }
+        Self { key, place, hint: Hint::default(), is_requested: false, member }
+    }
+
+    /// The same for the first key of an operation on a collection. The flag says whether it has no other key.
+    #[inline(never)]
+    pub(super) fn of_operation(
+        tree: &Tree,
+        keyspace: Keyspace,
+        operation: Operation<'a>,
+    ) -> Option<(Self, bool)> {
+        let (key, is_only) = operation.first_key()?;
+        Some((Self::new(tree, keyspace, key, operation.first_member()), is_only))
     }
 
     /// Requests the next memory. Returns true if another round would request more.

@@ -4,6 +4,7 @@
 //! was published at that timestamp; rows above it, of commands in flight, are invisible. Before it waits, it pins all that it
 //! will look at: the versions that it sees are dropped once the safe point has passed it, and FLUSHALL drops tables at once.
 
+use crate::encoding::row::Row;
 use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -33,7 +34,30 @@ pub struct Prepared<'a> {
     read: Read<'a>,
     database: u8,
     prefetch: Option<Prefetch<'a>>,
+    /// Whether the read has no other key than the prefetched one.
+    has_one_key: bool,
     pub epoch: u64,
+}
+
+/// A read, and the moment at which it takes effect.
+pub struct Reading<'r, 'a> {
+    /// It is not wrapped in a database.
+    pub read: &'r Read<'a>,
+    pub database: u8,
+    /// The prefetch of its key, if it has only one.
+    pub only_key: Option<&'r Prefetch<'a>>,
+    /// It must not lie above [`Apply::published`], nor below the safe point.
+    pub at: Timestamp,
+    /// The time by which it judges expiry.
+    pub time_ms: u64,
+}
+
+/// Why memory has no whole row for a key.
+pub enum Miss {
+    /// The string is stored in pieces.
+    Divided,
+    Malformed(RowError),
+    OnDisk(Probe),
 }
 
 impl<'a> Prepared<'a> {
@@ -128,12 +152,11 @@ impl PendingRead {
     #[inline(never)]
     fn one(
         apply: &Apply,
-        Prepared { read, database, .. }: &Prepared<'_>,
-        [floor, at]: [Timestamp; 2],
-        time_ms: u64,
+        &Reading { read, database, at, time_ms, .. }: &Reading<'_, '_>,
+        floor: Timestamp,
         probe: Probe,
     ) -> Self {
-        let task = apply.task(apply.read_context(*database, at, time_ms), read);
+        let task = apply.task(apply.read_context(database, at, time_ms), read);
         Self::new(async move {
             let found = task.snapshot.tree().read(probe).await?;
             let row = match &found {
@@ -171,24 +194,28 @@ impl Apply {
         self.store.history_start
     }
 
-    /// Encodes the key of a read and asks for the first memory it will look at.
+    /// Encodes a key and asks for the first memory that its read will look at. `member` names an element that it reads too.
+    #[inline(always)]
+    pub fn prefetch<'a>(&self, database: u8, key: Key<'a>, member: Option<&'a [u8]>) -> Prefetch<'a> {
+        Prefetch::new(self.tree(), self.keyspace_of(database), key, member)
+    }
+
+    #[inline]
+    fn keyspace_of(&self, database: u8) -> Keyspace {
+        self.state().databases.stored(Keyspace::of_database(database))
+    }
+
+    /// The same for the first key of a read.
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
         let (database, read) = read.split_database();
-        self.prepare_in(database, read)
-    }
-
-    /// The same for a read that is not wrapped in a database.
-    #[inline(always)]
-    pub fn prepare_in<'a>(&self, database: u8, read: Read<'a>) -> Prepared<'a> {
-        let keyspace = self.state().databases.stored(Keyspace::of_database(database));
-        let prefetch = match read {
-            // EXPIRETIME needs the time shift, which only a transaction context has.
-            Read::Ttl { absolute: true, .. } => None,
-            Read::Operation { operation } => Prefetch::of_operation(self.tree(), keyspace, operation),
-            _ => read.single_key().map(|key| Prefetch::of_key(self.tree(), keyspace, &key)),
+        let (prefetch, has_one_key) = match read {
+            Read::Operation { operation } => {
+                Prefetch::of_operation(self.tree(), self.keyspace_of(database), operation).unzip()
+            }
+            _ => (read.single_key().map(|key| self.prefetch(database, key, None)), Some(true)),
         };
-        Prepared { read, database, prefetch, epoch: 0 }
+        Prepared { read, database, prefetch, has_one_key: has_one_key == Some(true), epoch: 0 }
     }
 
     /// Asks for the next memory that a read will look at; answers whether it will look at more.
@@ -197,77 +224,93 @@ impl Apply {
         prepared.prefetch.as_mut().is_some_and(|prefetch| prefetch.advance(self.tree()))
     }
 
-    /// Answers a read at `at`, judging expiry by `time_ms`; or gives it back as a future when the disk must be asked.
-    ///
-    /// `at` must not lie above [`Apply::published`], nor below the safe point.
-    #[inline]
+    /// [`Apply::answer`] for a prepared read.
     pub fn read(
         &self,
         prepared: &Prepared<'_>,
         at: Timestamp,
         time_ms: u64,
         to: ReplyTo,
-        out: &mut impl Replies,
-    ) -> Option<PendingRead> {
-        self.read_dyn(prepared, at, time_ms, to, out)
-    }
-
-    /// [`Apply::read`] for a trait object.
-    pub fn read_dyn(
-        &self,
-        prepared: &Prepared<'_>,
-        at: Timestamp,
-        time_ms: u64,
-        to: ReplyTo,
         out: &mut dyn Replies,
     ) -> Option<PendingRead> {
+        let Prepared { read, database, prefetch, has_one_key, .. } = prepared;
+        let only_key = prefetch.as_ref().filter(|_| *has_one_key);
+        self.answer(&Reading { read, database: *database, only_key, at, time_ms }, |reply| {
+            out.reply(to, reply)
+        })
+    }
+
+    /// Passes the reply of a read to `out`, or returns a task if the read needs the disk or is long.
+    #[inline(always)]
+    pub fn answer(&self, reading: &Reading<'_, '_>, mut out: impl FnMut(Reply<'_>)) -> Option<PendingRead> {
+        let Reading { read, at, time_ms, .. } = *reading;
         debug_assert!(at <= self.published() && at >= self.state().safe_point);
-        if let (Some(Prefetch { place, .. }), Some(key)) = (&prepared.prefetch, prepared.read.single_key()) {
-            if !self.state().owns(key.slot()) {
-                out.reply(to, Reply::Error(ReplyError::Moved { slot: key.slot().0 }));
-                return None;
-            }
-            let floor = self.state().marks().floor(place.database(), key.slot(), at);
-            // Returns whether it has answered.
-            let answer = |version, cell: Cell<'_>| {
-                let row = live(version, cell, floor, time_ms)?;
-                if row.is_some_and(|row| row.is_divided()) {
-                    return Ok::<_, RowError>(false);
-                }
-                self.lookups().note(row.is_some());
-                tell_one(&prepared.read, row, time_ms, |answer| out.reply(to, answer));
-                Ok(true)
-            };
-            match self.tree().get(&place.row, place.hash, at, answer) {
-                Get::Found(Ok(true)) => return None,
-                Get::Found(Ok(false)) => {}
-                Get::Found(Err(error)) => return Some(PendingRead::failed(error)),
-                Get::Absent => {
-                    self.lookups().note(false);
-                    tell_one(&prepared.read, None, time_ms, |answer| out.reply(to, answer));
-                    return None;
-                }
-                Get::OnDisk(probe) => {
-                    return Some(PendingRead::one(self, prepared, [floor, at], time_ms, probe));
+        // EXPIRETIME needs the time shift, which only a transaction context has.
+        let is_one_row = !matches!(read, Read::Operation { .. } | Read::Ttl { absolute: true, .. });
+        if let Some(prefetch) = reading.only_key.filter(|it| is_one_row && self.state().owns(it.key.slot())) {
+            let answered = self.with_row(
+                prefetch,
+                at,
+                time_ms,
+                #[inline(always)]
+                |row| {
+                    self.lookups().note(row.is_some());
+                    tell_one(read, row, time_ms, &mut out);
+                },
+            );
+            match answered {
+                Ok(()) => return None,
+                Err(Miss::Divided) => {}
+                Err(Miss::Malformed(error)) => return Some(PendingRead::failed(error)),
+                Err(Miss::OnDisk(probe)) => {
+                    return Some(PendingRead::one(self, reading, self.floor_of(prefetch, at), probe));
                 }
             }
         }
-        self.read_rows(prepared, at, time_ms, to, out)
+        self.read_rows(reading, &mut out)
+    }
+
+    /// A flush hides the versions of a key below this timestamp.
+    #[inline]
+    fn floor_of(&self, prefetch: &Prefetch<'_>, at: Timestamp) -> Timestamp {
+        self.state().marks().floor(prefetch.place.database(), prefetch.key.slot(), at)
+    }
+
+    /// Passes the live row of a key to `with`. The prefetch must have had no member.
+    #[inline(always)]
+    pub fn with_row<R>(
+        &self,
+        prefetch: &Prefetch<'_>,
+        at: Timestamp,
+        time_ms: u64,
+        mut with: impl FnMut(Option<Row<'_>>) -> R,
+    ) -> Result<R, Miss> {
+        let (MetadataKey { row, hash }, floor) = (&prefetch.place, self.floor_of(prefetch, at));
+        let found = self.tree().get(
+            row,
+            *hash,
+            at,
+            #[inline(always)]
+            |version, cell| match live(version, cell, floor, time_ms) {
+                Ok(Some(row)) if row.is_divided() => Err(None),
+                Ok(row) => Ok(with(row)),
+                Err(error) => Err(Some(error)),
+            },
+        );
+        match found {
+            Get::Found(found) => found.map_err(|error| error.map_or(Miss::Divided, Miss::Malformed)),
+            Get::Absent => Ok(with(None)),
+            Get::OnDisk(probe) => Err(Miss::OnDisk(probe)),
+        }
     }
 
     /// Answers a read that looks at more than one row. It is not generic, so its futures are compiled once.
     #[inline(never)]
-    fn read_rows(
-        &self,
-        prepared: &Prepared<'_>,
-        at: Timestamp,
-        time_ms: u64,
-        to: ReplyTo,
-        out: &mut dyn Replies,
-    ) -> Option<PendingRead> {
-        let database = self.state().databases.id_of(prepared.database);
-        let page = |cursor| Page::new(self.snapshot(at), database, cursor, time_ms);
-        match prepared.read {
+    fn read_rows(&self, reading: &Reading<'_, '_>, out: &mut dyn FnMut(Reply<'_>)) -> Option<PendingRead> {
+        let Reading { read, database, at, time_ms, .. } = *reading;
+        let page =
+            |cursor| Page::new(self.snapshot(at), self.state().databases.id_of(database), cursor, time_ms);
+        match *read {
             Read::Scan { cursor, count, pattern, kind } => {
                 let (page, pattern) = (page(cursor), pattern.to_vec());
                 Some(PendingRead::new(async move { page.scan(count, &pattern, kind).await }))
@@ -281,53 +324,43 @@ impl Apply {
             }
             Read::Copies => {
                 // Rows know of no replica.
-                out.reply(to, Reply::Nil);
+                out(Reply::Nil);
                 None
             }
             Read::Operation { operation }
                 if operation.is_transaction_message()
                     && let Some(Decoded::Peek(peek)) = operation.transaction_message() =>
             {
-                out.reply(to, Reply::Bulk(&self.peek(&peek, prepared.database, at, time_ms)));
+                out(Reply::Bulk(&self.peek(&peek, database, at, time_ms)));
                 None
             }
             Read::Operation { operation }
                 if operation.is_snapshot_read()
                     && let Some(message) = operation.transaction_message() =>
             {
-                let answer = &mut |reply: Reply<'_>| out.reply(to, reply);
-                crate::snapshot::serve(self.state(), self.tree(), self.spawner(), message, answer)
+                crate::snapshot::serve(self.state(), self.tree(), self.spawner(), message, out)
                     .map(PendingRead::new)
             }
-            _ => self.transact(prepared, at, time_ms, to, out),
+            _ => self.transact(reading, out),
         }
     }
 
     /// Runs a read in a transaction context: on the stack if it can, else as a task.
-    fn transact(
-        &self,
-        Prepared { read, database, prefetch, .. }: &Prepared<'_>,
-        at: Timestamp,
-        time_ms: u64,
-        to: ReplyTo,
-        out: &mut dyn Replies,
-    ) -> Option<PendingRead> {
-        let program = Program::Read(*read);
-        let only_key = prefetch.as_ref().and_then(|it| it.only_key.as_ref());
+    fn transact(&self, reading: &Reading<'_, '_>, out: &mut dyn FnMut(Reply<'_>)) -> Option<PendingRead> {
+        let Reading { read, database, at, time_ms, .. } = *reading;
+        let (program, only_key) = (Program::Read(*read), reading.only_key.map(|it| &it.key));
         if let Some(redirect) = self.store.redirect(&program, only_key) {
-            out.reply(to, redirect);
+            out(redirect);
             return None;
         }
         self.lookups().transactions.update(|count| count + 1);
-        let context = || self.read_context(*database, at, time_ms);
+        let context = || self.read_context(database, at, time_ms);
         let mut tx = self.store.stack_tx(context());
         let pending = match tx.run_on_stack(program, only_key) {
             Ok(()) => {
                 match flat_items(read, tx.reply_bytes()) {
-                    Some((count, items)) => {
-                        std::iter::once(Reply::Array(count)).chain(items).for_each(|item| out.reply(to, item))
-                    }
-                    None => out.reply(to, reply_of(tx.reply_bytes())),
+                    Some((count, items)) => std::iter::once(Reply::Array(count)).chain(items).for_each(out),
+                    None => out(reply_of(tx.reply_bytes())),
                 }
                 None
             }
@@ -342,7 +375,7 @@ impl Apply {
     /// It reads nothing from the disk.
     #[must_use]
     pub fn expiring_keys(&self, read: &Prepared<'_>, times_ms: Range<u64>) -> Vec<u64> {
-        let keyspace = self.state().databases.stored(Keyspace::of_database(read.database));
+        let keyspace = self.keyspace_of(read.database);
         let operation = if let Read::Operation { operation } = read.read { Some(operation) } else { None };
         // A block may select other databases.
         let is_block = operation.is_some_and(|operation| operation.is_block());

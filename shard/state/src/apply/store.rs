@@ -41,7 +41,7 @@ pub(crate) struct MetadataKey {
 }
 
 impl MetadataKey {
-    #[inline]
+    #[inline(always)]
     pub fn new(keyspace: Keyspace, key: &Key<'_>) -> Self {
         let row = key.row(keyspace, RowKind::Metadata);
         let hash = Tree::hash(&row);
@@ -192,7 +192,7 @@ impl Store {
     #[inline]
     pub fn place_of(&self, work: &Work<'_>, env: &Env) -> Option<MetadataKey> {
         let Work::Program(Program::Command(command)) = work else { return None };
-        let Footprint::One { key, .. } = command.footprint() else { return None };
+        let key = command.single_key()?;
         Some(MetadataKey::new(self.state.databases.stored(env.keyspace), &key))
     }
 

@@ -58,6 +58,7 @@ pub(crate) enum Footprint<'a> {
 
 impl<'a> Command<'a> {
     /// What this command touches.
+    #[inline]
     pub(crate) fn footprint(&self) -> Footprint<'a> {
         use crate::{Expire, SetWhen};
         match *self {
@@ -80,6 +81,13 @@ impl<'a> Command<'a> {
             }
             Self::FlushAll => Footprint::All,
         }
+    }
+
+    /// The key of a command that touches exactly one.
+    #[must_use]
+    #[inline]
+    pub fn single_key(&self) -> Option<Key<'a>> {
+        if let Footprint::One { key, .. } = self.footprint() { Some(key) } else { None }
     }
 
     /// Passes each key that the command names to `each`, including repetitions.

@@ -54,6 +54,7 @@ pub mod stream;
 pub mod transaction;
 mod varint;
 
+use crate::encoding::key::KeyHashes;
 pub use argument::{Argument, Piece, Sequence};
 pub(crate) use dictionary::entry_name_of;
 use dictionary::is_long;
@@ -98,36 +99,55 @@ pub trait Encode {
     /// Appends the opcode and the arguments.
     fn encode_into(&self, out: &mut Vec<u8>);
 
+    /// Its key, if its opcode shows that it uses exactly one.
+    fn only_key(&self) -> Option<Key<'_>> {
+        None
+    }
+
     /// Encodes the operation into a new buffer.
+    #[inline]
     fn encode(&self) -> OperationBuf {
         let mut bytes = Vec::with_capacity(USUAL_BYTES);
         self.encode_into(&mut bytes);
-        OperationBuf(bytes)
+        OperationBuf { bytes, only_key: self.only_key().map(|key| key.hashes()) }
     }
 }
 
 /// An encoded operation that owns its bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperationBuf(Vec<u8>);
+#[derive(Clone, Debug)]
+pub struct OperationBuf {
+    bytes: Vec<u8>,
+    /// Set if it has one key, and the encoder had hashed that.
+    only_key: Option<KeyHashes>,
+}
 
 impl OperationBuf {
-    /// Moves the operation out. What is left must only be dropped.
-    #[inline]
-    #[must_use]
-    pub fn take(&mut self) -> Self {
-        Self(std::mem::take(&mut self.0))
-    }
-
     /// Borrows the operation.
     #[must_use]
     pub fn as_operation(&self) -> Operation<'_> {
-        Operation(&self.0)
+        Operation(&self.bytes)
+    }
+
+    /// Its key, if it is known to have only one.
+    #[inline]
+    #[must_use]
+    pub fn only_key(&self) -> Option<Key<'_>> {
+        let hashes = self.only_key?;
+        Some(Key::with_hashes(Argument::take(&mut self.as_operation().split().1).expect(CHECKED), hashes))
     }
 }
 
+impl PartialEq for OperationBuf {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
+}
+
+impl Eq for OperationBuf {}
+
 impl From<Operation<'_>> for OperationBuf {
     fn from(operation: Operation<'_>) -> Self {
-        Self(operation.0.to_vec())
+        Self { bytes: operation.0.to_vec(), only_key: None }
     }
 }
 
@@ -226,23 +246,39 @@ impl<'a> Operation<'a> {
         found
     }
 
-    /// The first key of an operation on a collection. For a hash, set or sorted set, also the first
-    /// byte string among its arguments, which is nearly always a member of that key, unless it is long.
-    /// The flag says whether it has no other key.
+    /// The first byte string among the arguments of an operation on a hash, set or sorted set, unless it is long.
+    /// It is nearly always a member of the first key.
     #[inline]
-    pub(crate) fn first_key_and_member(&self) -> Option<(Key<'a>, Option<&'a [u8]>, bool)> {
+    #[must_use]
+    pub fn first_member(&self) -> Option<&'a [u8]> {
         let member = match self.split() {
             ([hash::FAMILY, number], input) => hash::Decoded::first_bytes(number, input),
             ([set::FAMILY, number], input) => set::Decoded::first_bytes(number, input),
             ([sorted_set::FAMILY, number], input) => sorted_set::Decoded::first_bytes(number, input),
-            ([list::FAMILY | stream::FAMILY | hyperloglog::FAMILY, _], _) => None,
-            _ => return None,
+            _ => None,
         };
+        member.filter(|member| !is_long(member))
+    }
+
+    /// The first key of an operation on a collection, and whether it has no other key.
+    #[inline]
+    pub(crate) fn first_key(&self) -> Option<(Key<'a>, bool)> {
+        const FAMILIES: [u8; 6] = [
+            hash::FAMILY,
+            set::FAMILY,
+            sorted_set::FAMILY,
+            list::FAMILY,
+            stream::FAMILY,
+            hyperloglog::FAMILY,
+        ];
+        if !FAMILIES.contains(&self.0[0]) {
+            return None;
+        }
         let (mut first_key, mut is_only) = (self.only_key().map(Key::new), true);
         if first_key.is_none() {
             self.for_each_key(|key| (first_key, is_only) = (first_key.or(Some(key)), first_key.is_none()));
         }
-        Some((first_key?, member.filter(|member| !is_long(member)), is_only))
+        Some((first_key?, is_only))
     }
 
     /// Its key, if its opcode shows that it uses exactly one.

@@ -137,12 +137,27 @@ pub struct Key<'a> {
     slot: Slot,
 }
 
+/// What [`Key::new`] computes. It lets an owner of the key's bytes rebuild the key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyHashes(u64, Slot);
+
 impl<'a> Key<'a> {
     /// A key as a client named it.
     #[must_use]
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, hash: xxh3_64(bytes), slot: Slot::of(bytes) }
+    }
+
+    #[inline]
+    pub(crate) const fn hashes(&self) -> KeyHashes {
+        KeyHashes(self.hash, self.slot)
+    }
+
+    #[inline]
+    pub(crate) fn with_hashes(bytes: &'a [u8], KeyHashes(hash, slot): KeyHashes) -> Self {
+        debug_assert_eq!(Self::new(bytes).hashes(), KeyHashes(hash, slot));
+        Self { bytes, hash, slot }
     }
 
     /// The key as a client named it.
@@ -171,7 +186,7 @@ impl<'a> Key<'a> {
 
     /// The key of this key's row of `kind`.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn row(&self, keyspace: Keyspace, kind: RowKind) -> RowKey {
         RowKey::encode(keyspace, self, kind)
     }
@@ -247,7 +262,7 @@ enum Repr {
 }
 
 impl RowKey {
-    #[inline]
+    #[inline(always)]
     fn encode(keyspace: Keyspace, key: &Key<'_>, kind: RowKind) -> Self {
         let (prefix, raw) = (prefix(keyspace, key.position()), key.bytes());
         let len = PREFIX_BYTES + raw.len() + SUFFIX_BYTES;

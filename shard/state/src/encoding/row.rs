@@ -168,13 +168,17 @@ impl<'a> Row<'a> {
     }
 
     /// Replaces the content of `cell` by this row, without its value.
+    #[inline]
     pub(crate) fn encode_head(&self, cell: &mut Vec<u8>) {
         cell.clear();
         let flags = if self.expiry_ms.is_some() { FLAG_EXPIRY } else { 0 }
             | if self.generation.is_some() { FLAG_GENERATION } else { 0 };
         cell.extend_from_slice(&[VERSION, self.kind as u8, flags]);
-        for word in [self.expiry_ms, self.generation.map(|at| at.0)].into_iter().flatten() {
-            cell.extend_from_slice(&word.to_le_bytes());
+        if let Some(expiry_ms) = self.expiry_ms {
+            cell.extend_from_slice(&expiry_ms.to_le_bytes());
+        }
+        if let Some(generation) = self.generation {
+            cell.extend_from_slice(&generation.0.to_le_bytes());
         }
     }
 

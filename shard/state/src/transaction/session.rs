@@ -235,8 +235,7 @@ impl Session {
             if self.is_shared && operation.writes() {
                 return Err(Abort::Refused(ReplyError::ReadOnly));
             }
-            let only_key =
-                operation.first_key_and_member().and_then(|(key, _, is_only)| is_only.then_some(key));
+            let only_key = operation.first_key().and_then(|(key, is_only)| is_only.then_some(key));
             if !only_key.is_some_and(|key| self.remote().covers(key.position())) {
                 let (missing, flushes) = self.remote().missing_keys(keyspace, operation);
                 if flushes && !self.may_flush {

@@ -35,6 +35,7 @@ struct Shared {
     submissions: VecDeque<Submission>,
     in_flight: FxHashMap<OpId, Waiting>,
     mailboxes: Vec<Mailbox>,
+    completed: u64,
     /// A free index holds `None`.
     files: Vec<Option<OpenFile>>,
     /// Files whose close is in flight: nothing may be submitted for them, and their numbers are not free yet.
@@ -252,10 +253,18 @@ impl Disk {
     /// # Panics
     /// When `id` is not in flight: a driver completed it twice or invented it.
     pub fn complete(&self, id: OpId, outcome: Outcome) {
+        self.shared.borrow_mut().completed += 1;
         let waker = self.shared.borrow_mut().complete(id, outcome);
         if let Some(waker) = waker {
             waker.wake();
         }
+    }
+
+    /// The number of operations that have completed.
+    #[inline]
+    #[must_use]
+    pub fn completed(&self) -> u64 {
+        self.shared.borrow().completed
     }
 }
 

@@ -1,12 +1,8 @@
 //! The copies of unanswered reads.
 //!
-//! A read that follows a write can succeed although that write was refused, and would then miss it.
-//! So its reply counts only if the earlier batches are settled and none has left since the read did.
-//!
 //! A read that is sent again may see a newer state than the later reads of its connection have seen. Their
 //! replies cannot have left yet, so they are taken back, and those reads are sent again too.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use pinion_io::{Mono, planted};
@@ -15,7 +11,7 @@ use pinion_state::{Read, Reply, ReplyError};
 use pinion_wal::GroupId;
 
 use super::{Recipient, Retries};
-use crate::exchange::outbound::{After, Target};
+use crate::exchange::outbound::Target;
 
 /// A flight keeps buffers up to this size for its next use.
 const BUFFER_BYTES_KEPT: usize = 4 << 10;
@@ -45,8 +41,6 @@ struct KeptRead<W> {
     archive: Range<usize>,
     age: Age,
     sent_at: Mono,
-    /// The last batch that it must see, and the passes of that stream when it left.
-    after: Option<(u64, u64)>,
 }
 
 /// The reads of one flight.
@@ -80,7 +74,7 @@ pub(super) struct WithheldRead<W> {
     pub index: u32,
     pub recipient: W,
     read: KeptRead<W>,
-    /// Whether it failed after its timeout. Otherwise it waits for earlier writes, however long they take.
+    /// Whether it failed after its timeout.
     is_overdue: bool,
 }
 
@@ -98,16 +92,10 @@ impl<W: Recipient> Retries<W> {
         (flight, index): (u32, u32),
         (group, epoch): Target,
         read: &Read<'_>,
-        after: After,
+
         recipient: W,
         age: Option<Age>,
     ) {
-        let batch = match after {
-            After::Batch { flight, .. } => self.kept(flight).batch.map(|(_, number)| number),
-            After::Nothing | After::Earlier => None,
-        };
-        let stream = if after == After::Nothing { None } else { self.streams.get(&group) };
-        let after = stream.map(|stream| (batch.unwrap_or(stream.finished), stream.passes));
         self.read_count += 1;
         let sent_at = self.terms.now;
         let age = age.unwrap_or(Age { since: sent_at, number: self.read_count });
@@ -117,16 +105,7 @@ impl<W: Recipient> Retries<W> {
         let archive = start..archives.len();
         let bytes = archive.len();
         reads.resize(index as usize, None);
-        reads.push(Some(KeptRead {
-            recipient,
-            state: State::InFlight,
-            group,
-            epoch,
-            archive,
-            age,
-            sent_at,
-            after,
-        }));
+        reads.push(Some(KeptRead { recipient, state: State::InFlight, group, epoch, archive, age, sent_at }));
         self.bytes += bytes;
     }
 
@@ -134,18 +113,12 @@ impl<W: Recipient> Retries<W> {
         let Some(Some(read)) = self.by_flight[flight as usize].reads.reads.get_mut(index as usize) else {
             return false;
         };
-        let may_miss_a_write = read.after.is_some_and(|(number, passes)| {
-            let stream = &self.streams[&read.group];
-            (!stream.is_settled(number) || stream.passes != passes)
-                && !planted::is("read-misses-retried-write")
-        });
         let is_outdated = std::mem::replace(&mut read.state, State::Answered) == State::Outdated;
         let (group, is_locked_out) = (read.group, reply == Reply::Error(ReplyError::Locked));
         if is_locked_out {
             self.return_reads(group);
         }
-        let is_withheld =
-            is_outdated || may_miss_a_write || is_locked_out || reply == Reply::Error(ReplyError::TryAgain);
+        let is_withheld = is_outdated || is_locked_out || reply == Reply::Error(ReplyError::TryAgain);
         if is_withheld {
             self.withhold_read(flight, index);
         }
@@ -217,28 +190,21 @@ impl<W: Recipient> Retries<W> {
         answered
     }
 
-    /// Takes the withheld reads that are due, oldest first. The reads of a group stay in order.
+    /// Takes the withheld reads once they are due, oldest first.
     pub(super) fn take_due_reads(
         &mut self,
         is_hopeless: impl Fn(GroupId) -> bool,
     ) -> Vec<(WithheldRead<W>, Due)> {
-        let (mut taken, mut blocked, terms) = (Vec::new(), BTreeSet::new(), self.terms);
+        let (mut taken, terms) = (Vec::new(), self.terms);
         if self.reads_due.take_if(|due| *due <= terms.now).is_none() {
             return taken;
         }
         let mut all = std::mem::take(&mut self.withheld_reads);
         all.sort_by_key(|withheld| withheld.read.age.number);
         for withheld in all {
-            let KeptRead { group, epoch, ref archive, age, after, .. } = withheld.read;
-            let follows_failure = after.is_some_and(|(number, _)| number <= self.streams[&group].failed);
-            if withheld.is_overdue || (follows_failure && terms.is_overdue(age.since)) || is_hopeless(group) {
+            let KeptRead { group, epoch, ref archive, age, .. } = withheld.read;
+            if withheld.is_overdue || is_hopeless(group) {
                 taken.push((withheld, Due::GivenUp));
-            } else if blocked.contains(&group)
-                || after.is_some_and(|(number, _)| !self.streams[&group].is_settled(number))
-            {
-                blocked.insert(group);
-                self.reads_due.get_or_insert(terms.retry_at(age.since));
-                self.withheld_reads.push(withheld);
             } else {
                 let archive = self.kept(withheld.flight).reads.archives[archive.clone()].to_vec();
                 taken.push((withheld, Due::Again((group, epoch), archive, age)));

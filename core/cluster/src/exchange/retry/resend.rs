@@ -1,13 +1,13 @@
 //! The steps of a turn that keep new requests, send waiting ones and fail overdue ones.
 
+use pinion_shard::After;
 use pinion_state::{Displaced, Read, Reply, ReplyError};
 use pinion_wal::GroupId;
 
 use super::reads::{Due, WithheldRead};
 use super::writes::BatchCopy;
 use super::{IDENTITY_MARGIN_MS, Retries, Terms};
-use crate::exchange::message::{Item, Items};
-use crate::exchange::outbound::After;
+
 use crate::exchange::{Collector, Context};
 
 /// One turn sends about this many bytes of waiting batches.
@@ -61,7 +61,7 @@ impl<C: Collector> Context<'_, C> {
                 flights,
             );
             flights.release(flight);
-            self.retries().keep_read(joined, target, &read, After::Nothing, recipient, Some(age));
+            self.retries().keep_read(joined, target, &read, recipient, Some(age));
         }
     }
 
@@ -84,25 +84,19 @@ impl<C: Collector> Context<'_, C> {
         }
     }
 
-    /// Keeps this turn's batches. Those of a stalled stream stay here, and so do the reads that follow them.
+    /// Keeps this turn's batches. Those of a stalled stream stay here.
     pub(in crate::exchange) fn keep_batches(&mut self) {
         let (node, core) = (self.state.node, self.state.core);
         let Some(retries) = self.collector.flights().retries_mut() else { return };
-        let mut reads = Vec::new();
+
         for (destination, outbound_buffer) in self.state.outbound_buffers.iter_mut().enumerate() {
             outbound_buffer.retain_batches(|open| {
                 let mut batch = open.finish(node, core);
                 let may_leave = retries.keep_batch(open.flight, &mut batch, destination);
                 open.finished = Some(batch);
-                if !may_leave {
-                    reads.append(&mut open.after);
-                }
+
                 may_leave
             });
-        }
-        for item in Items::of(&reads) {
-            let Item::Read { flight, index, .. } = item else { unreachable!("only reads follow a batch") };
-            self.collector.deliver(flight, index, Reply::Error(ReplyError::TryAgain));
         }
     }
 

@@ -67,8 +67,6 @@ pub(super) struct Stream<W> {
     batches: VecDeque<KeptBatch<W>>,
     /// The number of the last batch.
     last: u64,
-    /// The number of the last batch of an earlier turn.
-    pub finished: u64,
     /// The number of copies in flight, and where all of them went.
     in_flight: usize,
     destination: usize,
@@ -78,10 +76,6 @@ pub(super) struct Stream<W> {
     /// When the group last sent an awaited reply of the oldest batch. An overloaded leader counts too.
     /// The timeout of a batch in doubt begins anew then.
     heard_at: Mono,
-    /// How often waiting batches were sent.
-    pub passes: u64,
-    /// The last batch that failed in spite of retries.
-    pub failed: u64,
     /// The bytes of the replies since the last acknowledgement.
     pub reply_bytes: usize,
     /// Whether a request has met an old lock since the stream last drained.
@@ -95,14 +89,13 @@ impl<W> Default for Stream<W> {
         Self {
             batches: VecDeque::new(),
             last: 0,
-            finished: 0,
+
             in_flight: 0,
             destination: 0,
             must_drain: false,
             not_before: Mono(0),
             heard_at: Mono(0),
-            passes: 0,
-            failed: 0,
+
             reply_bytes: 0,
             is_locked_out: false,
             returned_reads: 0,
@@ -113,11 +106,6 @@ impl<W> Default for Stream<W> {
 impl<W> Stream<W> {
     fn position(&self, number: u64) -> usize {
         self.batches.binary_search_by_key(&number, |batch| batch.number).expect("the batch is kept")
-    }
-
-    /// Whether every batch up to `number` is answered or given up.
-    pub fn is_settled(&self, number: u64) -> bool {
-        self.batches.front().is_none_or(|oldest| oldest.number > number)
     }
 
     /// When a stalled stream may go on. `None` while it waits for replies.
@@ -205,7 +193,7 @@ impl<W: Recipient> Retries<W> {
         let Some((group, number)) = self.kept(flight).batch else { return true };
         let stream = self.streams.get_mut(&group).expect("the batch is kept");
         let at = stream.position(number);
-        (stream.finished, stream.batches[at].bytes) = (number, Some(batch.clone()));
+        stream.batches[at].bytes = Some(batch.clone());
         self.bytes += batch.as_bytes().len();
         let may_leave = !self.stalled.contains(&group) && stream.may_go_to(destination);
         if may_leave {
@@ -294,8 +282,7 @@ impl<W: Recipient> Retries<W> {
         let returns = std::mem::take(&mut stream.is_locked_out) && stream.batches.iter().all(is_certain);
         if returns {
             stream.batches.iter_mut().for_each(|batch| batch.error = ReplyError::TryAgain);
-            // A read in flight may follow one of these batches.
-            stream.passes += 1;
+
             self.return_reads(group);
         }
         returns
@@ -319,9 +306,7 @@ impl<W: Recipient> Retries<W> {
         let stream = self.streams.get_mut(&group)?;
         let error = stream.final_error(&self.terms, is_hopeless)?;
         let batch = stream.batches.pop_front()?;
-        if !is_hopeless {
-            stream.failed = batch.number;
-        }
+
         self.bytes -= batch.len();
         self.kept(batch.flight).batch = None;
         Some((batch, error))
@@ -338,7 +323,7 @@ impl<W: Recipient> Retries<W> {
         if *room_bytes == 0 || !stream.may_go_to(destination) {
             return copies;
         }
-        stream.passes += 1;
+
         for at in 0..stream.batches.len() {
             let batch = &mut stream.batches[at];
             if batch.outstanding > 0 {

@@ -60,7 +60,7 @@ fn flags(connection: &Connection) -> String {
         ('O', connection.monitoring != Monitoring::No),
         ('P', connection.is_subscriber()),
         ('x', connection.transaction.as_deref().is_some_and(Transaction::is_open)),
-        ('b', connection.halt.is_some()),
+        ('b', connection.is_blocked()),
         ('t', tracking.is_some()),
         ('R', tracking.is_some_and(|tracking| tracking.is_redirect_broken)),
         ('B', tracking.is_some_and(|tracking| tracking.is_broadcast)),

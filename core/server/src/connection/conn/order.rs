@@ -24,8 +24,8 @@ pub enum Run {
     Throttled,
     /// Direct reads, and writes in rounds. Each has its place in the order of this core's log when it begins.
     Local,
-    /// Plain commands with this name, in the relaxed mode. Each group keeps their order.
-    Relaxed(Label),
+    /// Plain commands with this name in the relaxed mode, which all write or all read. Each group keeps their order.
+    Relaxed(Label, bool),
     /// Reads in a replica read mode, which keeps the order per key.
     ReplicaReads,
     /// PUBLISH and SPUBLISH. The bus keeps their order.
@@ -148,7 +148,9 @@ impl Connection {
         let Order { run, failed, last_failure, later_bytes, .. } = &mut self.order;
         *later_bytes += usize::from(*failed != Failed::None);
         // Behind a fence, jobs of other runs may have followed.
-        let is_in_run = *run == Run::Relaxed(label) && self.fence.is_none() && *failed != Failed::Pipeline;
+        let is_in_run = matches!(*run, Run::Relaxed(name, _) if name == label)
+            && self.fence.is_none()
+            && *failed != Failed::Pipeline;
         *failed = if is_in_run { Failed::InRelaxedRun } else { Failed::Pipeline };
         *last_failure = Failure::Unsent(place);
     }

@@ -1,6 +1,6 @@
 //! The keys of a connection's unanswered reads, on a cluster member.
 //!
-//! Such a read may be sent again. A later write of the connection must not change its keys before then.
+//! Such a read may be sent again. A later read of the same keys must not overtake it.
 
 use std::collections::VecDeque;
 

@@ -38,6 +38,8 @@ struct Entry {
     failed: bool,
     /// Its client does not want the reply.
     muted: bool,
+    /// Whether its command writes.
+    is_write: bool,
     /// Bytes of its sketch.
     sketch: u16,
 }
@@ -49,14 +51,19 @@ impl Entry {
     }
 }
 
-/// Where a ring has the arguments of a request, as [`sketch::draft`] kept them.
+/// Where a ring has the arguments of consecutive requests, as [`sketch::draft`] kept them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sketch {
     at: u32,
-    len: u16,
+    len: u32,
 }
 
 impl Sketch {
+    /// Includes the sketch of the next request.
+    pub const fn extend(&mut self, next: Self) {
+        self.len += next.len;
+    }
+
     /// Whether nothing was kept.
     #[must_use]
     pub const fn is_empty(self) -> bool {
@@ -111,6 +118,8 @@ pub struct ReplyRing {
     pub(crate) withheld: Vec<u8>,
     /// Bytes of replies that have not come, as far as some are expected.
     awaited_bytes: usize,
+    /// The places of writes whose replies have not come.
+    awaited_writes: usize,
     /// Nobody waits for what is owed any more.
     abandoned: bool,
 }
@@ -149,6 +158,21 @@ impl ReplyRing {
         true
     }
 
+    /// Notes that the command of the newest place writes.
+    #[inline]
+    pub fn note_write(&mut self) {
+        if let Some(entry) = self.entries.back_mut().filter(|entry| entry.len == WAITING && !entry.is_write) {
+            entry.is_write = true;
+            self.awaited_writes += 1;
+        }
+    }
+
+    /// Whether the reply of a write has not come.
+    #[must_use]
+    pub const fn awaits_writes(&self) -> bool {
+        self.awaited_writes > 0
+    }
+
     /// Tells what the next place is counted for.
     #[inline]
     pub fn begin(&mut self, label: Label) {
@@ -165,8 +189,9 @@ impl ReplyRing {
     #[inline]
     pub fn sketch(&mut self, command: CommandId, request: &Request<'_>) {
         debug_assert_eq!(self.next_sketch, 0);
-        let sketches = &mut self.sketches;
-        self.next_sketch = sketch::draft(command, request, |bytes| sketches.extend_from_slice(bytes)) as u16;
+        let before = self.sketches.len();
+        sketch::draft(command, request, &mut self.sketches);
+        self.next_sketch = (self.sketches.len() - before) as u16;
     }
 
     /// The arguments of a request whose reply has left since [`ReplyRing::forget_sketches`]; none, if the ring was ended.
@@ -174,7 +199,7 @@ impl ReplyRing {
     pub fn sketched(&self, sketch: Sketch) -> &[u8] {
         self.sketches
             .get(sketch.at as usize..)
-            .and_then(|rest| rest.get(..sketch.len.into()))
+            .and_then(|rest| rest.get(..sketch.len as usize))
             .unwrap_or_default()
     }
 
@@ -211,6 +236,7 @@ impl ReplyRing {
             len: WAITING,
             label: self.label,
             failed: false,
+            is_write: false,
             muted: std::mem::take(&mut self.next_muted),
             sketch: std::mem::take(&mut self.next_sketch),
         });
@@ -218,11 +244,11 @@ impl ReplyRing {
     }
 
     /// Fills a place: `encode` writes the reply into the buffer it is given. Replies that may leave are appended to
-    /// `out`, and `passed` is told of each. Answers how many bytes were expected.
+    /// `out`, and `passed` is told of each. Returns the label, and how many bytes were expected.
     ///
     /// # Panics
     /// When the place is not owed a reply: it was answered twice, or never taken.
-    #[inline]
+    #[inline(always)]
     pub fn fill(
         &mut self,
         place: SequenceNumber,
@@ -230,12 +256,13 @@ impl ReplyRing {
         out: &mut Vec<u8>,
         encode: impl FnOnce(&mut Vec<u8>),
         mut passed: impl FnMut(Passed, Sketch),
-    ) -> usize {
+    ) -> (Label, usize) {
         let index = place.0.wrapping_sub(self.head) as usize;
-        assert!(index < self.entries.len(), "place {place:?} is not owed a reply");
+        let entry = self.entries.get_mut(index).expect("the place is owed a reply");
+        assert!(entry.len == WAITING, "a place was answered twice");
+        self.awaited_writes -= usize::from(std::mem::take(&mut entry.is_write));
+        let label = entry.label;
         if index > 0 {
-            let entry = &mut self.entries[index];
-            assert_eq!(entry.len, WAITING, "place {place:?} was answered twice");
             let at = self.early.len();
             let failed = write(entry.muted, &mut self.early, encode);
             let len = self.early.len() - at;
@@ -247,7 +274,7 @@ impl ReplyRing {
             entry.len = len;
             self.awaited_bytes -= expected;
             self.pack_if_worth();
-            return expected;
+            return (label, expected);
         }
         let entry = self.pop();
         let expected = entry.at;
@@ -255,28 +282,27 @@ impl ReplyRing {
         let failed = write(entry.muted, out, encode);
         let entry = Entry { flight, failed, ..entry };
         self.hand_over(entry.passed(), entry.sketch, &mut passed);
-        self.release(out, passed);
-        expected
+        if self.entries.front().is_none_or(|next| next.len != WAITING) {
+            self.release(out, passed);
+        }
+        (label, expected)
     }
 
-    /// Takes the next place and fills it at once.
-    #[inline]
-    pub fn fill_next(
+    /// Fills the next place of an empty ring. Returns its label.
+    #[inline(always)]
+    pub fn pass(
         &mut self,
         (start_ticks, flight): (u64, u32),
         out: &mut Vec<u8>,
         encode: impl FnOnce(&mut Vec<u8>),
         mut passed: impl FnMut(Passed, Sketch),
-    ) {
-        if !self.entries.is_empty() {
-            let place = self.take_place(start_ticks);
-            self.fill(place, flight, out, encode, passed);
-            return;
-        }
+    ) -> Label {
+        debug_assert!(self.is_empty());
         self.head = self.head.wrapping_add(1);
         let failed = write(std::mem::take(&mut self.next_muted), out, encode);
         let sketch = std::mem::take(&mut self.next_sketch);
         self.hand_over(Passed { start_ticks, flight, label: self.label, failed }, sketch, &mut passed);
+        self.label
     }
 
     /// Makes a place that `flight` has filled wait again. Returns the length of the dropped reply.
@@ -305,6 +331,7 @@ impl ReplyRing {
     }
 
     /// Moves filled places from the front into `out`.
+    #[inline(never)]
     fn release(&mut self, out: &mut Vec<u8>, mut passed: impl FnMut(Passed, Sketch)) {
         while let Some(front) = self.entries.front()
             && front.len != WAITING
@@ -326,7 +353,7 @@ impl ReplyRing {
     /// Tells of the oldest reply, which has left.
     #[inline]
     fn hand_over(&mut self, reply: Passed, sketch_bytes: u16, passed: &mut impl FnMut(Passed, Sketch)) {
-        passed(reply, Sketch { at: self.sketches_left as u32, len: sketch_bytes });
+        passed(reply, Sketch { at: self.sketches_left as u32, len: sketch_bytes.into() });
         self.sketches_left += usize::from(sketch_bytes);
     }
 
@@ -361,7 +388,7 @@ impl ReplyRing {
         for entry in self.entries.drain(..) {
             if entry.len == WAITING { awaited(entry.at) } else { passed(entry.passed()) }
         }
-        self.awaited_bytes = 0;
+        (self.awaited_bytes, self.awaited_writes) = (0, 0);
         (self.early, self.withheld) = Default::default();
         self.early_live = 0;
         self.sketches = Vec::new();
@@ -393,6 +420,7 @@ impl ReplyRing {
         assert_eq!(live, self.early_live);
         let awaited: usize = self.awaited().sum();
         assert_eq!(awaited, self.awaited_bytes);
+        assert_eq!(self.entries.iter().filter(|entry| entry.is_write).count(), self.awaited_writes);
         assert!(live <= self.early.len());
         let sketches: usize = self.entries.iter().map(|entry| usize::from(entry.sketch)).sum();
         assert_eq!(self.sketches_left + sketches + usize::from(self.next_sketch), self.sketches.len());
@@ -488,7 +516,7 @@ mod tests {
                 ring.check();
             }
             let mut expected = Vec::new();
-            sketch::draft(command, &request, |bytes| expected.extend_from_slice(bytes));
+            sketch::draft(command, &request, &mut expected);
             sketched.push(expected);
             let place = ring.take_place(0);
             // Every third reply comes late, so that sketches of several wait.

@@ -90,8 +90,6 @@ impl ReplyRouter {
             let count = self.count_runnable(conn, &mut entries, now);
             for Entry { flight, rerun, .. } in entries.drain(..count) {
                 if let Rerun::Job { .. } = rerun {
-                    let written = self.flights.get(flight).writes.zip(self.conns.get_mut(conn));
-                    written.into_iter().for_each(|(group, connection)| connection.write_answered(group));
                     self.flights.release(flight);
                 }
                 reruns.push((conn, rerun));

@@ -62,10 +62,10 @@ impl ReplyRouter {
             }
             // A later WAIT covers this write.
             if let Some((group, connection)) = self.flights.get(flight).writes.zip(self.conns.get_mut(conn)) {
-                connection.wrote(group, 0, flight, 0);
+                connection.lanes |= crate::connection::conn::lane(group);
             }
             let is_late = pinion_io::planted::is("timed-out-waiter-drops-element")
-                && self.conns.get_mut(conn).is_some_and(|connection| connection.halt.is_none());
+                && self.conns.get_mut(conn).is_some_and(|connection| !connection.is_blocked());
             let reply = if is_late { Reply::Nil } else { reply };
             self.fill(conn, place, command, flight, value_bytes, |encoder| encode(command, reply, encoder));
         } else {

@@ -69,6 +69,7 @@ fn add_up<'a>(all: &'a [Measured], mut record: impl FnMut((&'a Measured, u64))) 
 #[derive(Default)]
 pub(super) struct LastTurn {
     replies: Vec<Left>,
+    commands: u64,
     /// The index of its first run among the measured ones.
     first_run: usize,
     /// The connections that still hold the arguments of these replies.
@@ -100,30 +101,23 @@ pub struct Record<'a> {
 }
 
 impl ReplyRouter {
-    /// Records every reply that left in this turn, whose send was submitted at `end`; without `record` counts it only.
-    /// This is for a caller that does not measure its sends. A core calls [`ReplyRouter::measure`] instead.
-    pub fn record(&mut self, mut record: Option<Record<'_>>, end: u64) {
-        self.measure(record.as_mut(), end);
-        if let Some(record) = record {
-            self.keep_slow(record.slow, 0, record.ticks_per_micro);
-        }
-        self.forget_last_turn();
-    }
-
-    /// The first half of [`ReplyRouter::record`]. The next turn must call [`ReplyRouter::finish_recording`].
+    /// Measures the replies that left in this turn, whose send was submitted at `end`. Without `record`, it only
+    /// counts them. The next turn must call [`ReplyRouter::finish_recording`].
     pub fn measure(&mut self, mut record: Option<&mut Record<'_>>, end: u64) {
         self.last_turn.first_run = self.measured.len();
         debug_assert!(self.last_turn.replies.is_empty(), "the last turn was not recorded");
         let passed = std::mem::take(&mut self.passed);
         // Replies of several flights alternate: what is alike is recorded once.
         let mut runs = std::mem::take(&mut self.runs);
-        for (first, &Left { passed, .. }) in passed.iter().enumerate() {
+        let mut commands = 0;
+        for (first, &Left { passed, count, .. }) in passed.iter().enumerate() {
+            commands += count as u64;
             let run = &mut self.flights.get_mut(passed.flight).run;
             match runs.get_mut(*run) {
-                Some(run) if run.passed == passed => run.count += 1,
+                Some(run) if run.passed == passed => run.count += count,
                 _ => {
                     *run = runs.len();
-                    runs.push(Run { passed, first, count: 1 });
+                    runs.push(Run { passed, first, count });
                 }
             }
         }
@@ -144,8 +138,9 @@ impl ReplyRouter {
             self.flights.release_many(run.flight, count as u32);
         }
         self.runs = runs;
-        self.counters.commands += passed.len() as u64;
+        self.counters.commands += commands;
         let last = &mut self.last_turn;
+        last.commands = commands;
         (last.end_ticks, last.wall_ms) = (end, record.map_or(0, |record| record.wall_ms));
         last.receive_ticks_max = 0;
         let mut before = None;
@@ -177,7 +172,7 @@ impl ReplyRouter {
         if !self.measured.is_empty() {
             let Observer { stages, slow, socket_waits: [_, send_waits], .. } = observer;
             let send_ticks = sent_ticks.saturating_sub(self.last_turn.end_ticks);
-            send_waits.record_n(send_ticks, self.last_turn.replies.len() as u64);
+            send_waits.record_n(send_ticks, self.last_turn.commands);
             self.keep_slow(slow, send_ticks, ticks_per_micro);
             self.fill_histograms(stages);
         }
@@ -254,35 +249,44 @@ impl ReplyRouter {
     ) {
         let stage_nanos = stage_nanos(durations, ticks_per_micro);
         let whole_nanos = stage_nanos.iter().sum::<u64>();
-        let replies = self.last_turn.replies[run.first..].iter();
-        for left in replies.filter(|left| left.passed == run.passed).take(run.count) {
+        let mut missing = run.count;
+        for left in self.last_turn.replies[run.first..].iter().filter(|left| left.passed == run.passed) {
+            missing -= left.count;
             let connection = self.conns.get(left.conn);
             let receive_ticks = connection.map_or(0, |it| it.socket_waits.before(run.passed.start_ticks));
             let socket_nanos = [receive_ticks, send_ticks].map(|ticks| nanos(ticks, ticks_per_micro));
             let elapsed_nanos = whole_nanos + socket_nanos.iter().sum::<u64>();
-            if !slow.wants(elapsed_nanos) {
-                continue;
-            }
-            let id = slow.next_id(self.core.0, self.cores);
-            if slow.skips(whole_nanos, elapsed_nanos, surplus) {
-                continue;
-            }
             let session = connection.map(|connection| &connection.session);
-            let sketch = connection.map_or(&[][..], |connection| connection.ring.sketched(left.sketch));
-            let peer = peers
-                .entry(left.conn)
-                .or_insert_with(|| session.map(|it| it.peer.to_string()).unwrap_or_default());
-            slow.keep(slow::Record {
-                id,
-                core: self.core.0,
-                wall_ms: self.last_turn.wall_ms,
-                label: left.passed.label,
-                stage_nanos,
-                socket_nanos,
-                sketch: slow::sketch::finish(sketch),
-                peer: peer.clone(),
-                name: session.map(|session| session.client.name.clone()).unwrap_or_default(),
-            });
+            let sketches = connection.map_or(&[][..], |connection| connection.ring.sketched(left.sketch));
+            let (mut drafts, mut skipped) = (slow::sketch::drafts(sketches), 0);
+            for _ in 0..left.count {
+                if !slow.wants(elapsed_nanos) {
+                    break;
+                }
+                let id = slow.next_id(self.core.0, self.cores);
+                if slow.skips(whole_nanos, elapsed_nanos, surplus) {
+                    skipped += 1;
+                    continue;
+                }
+                let sketch = drafts.nth(std::mem::take(&mut skipped)).unwrap_or_default();
+                let peer = peers
+                    .entry(left.conn)
+                    .or_insert_with(|| session.map(|it| it.peer.to_string()).unwrap_or_default());
+                slow.keep(slow::Record {
+                    id,
+                    core: self.core.0,
+                    wall_ms: self.last_turn.wall_ms,
+                    label: left.passed.label,
+                    stage_nanos,
+                    socket_nanos,
+                    sketch: slow::sketch::finish(sketch),
+                    peer: peer.clone(),
+                    name: session.map(|session| session.client.name.clone()).unwrap_or_default(),
+                });
+            }
+            if missing == 0 {
+                return;
+            }
         }
     }
 }

@@ -179,15 +179,6 @@ impl ReplyRouter {
             self.throttled.push(conn);
         }
     }
-
-    /// Remembers the size of a nested reply, if it is a whole collection.
-    pub(super) fn note_collection(&mut self, conn: ConnId, command: CommandId, bytes: usize) {
-        if command.has(Class::READS_COLLECTION)
-            && let Some(connection) = self.conns.get_mut(conn)
-        {
-            connection.collection_bytes = Some(bytes.max(connection.collection_bytes.unwrap_or(0) / 2));
-        }
-    }
 }
 
 impl Connections {
@@ -200,5 +191,14 @@ impl Connections {
         let Some(connection) = self.router.conns.get_mut(conn) else { return true };
         connection.newest_bytes = connection.newest_bytes.max(connection.collection_bytes);
         connection.collection_bytes.is_some() || connection.ring.is_empty()
+    }
+}
+
+impl crate::connection::conn::Connection {
+    /// Remembers the size of a nested reply, if it is a whole collection.
+    pub(super) fn note_collection(&mut self, command: CommandId, bytes: usize) {
+        if command.has(Class::READS_COLLECTION) {
+            self.collection_bytes = Some(bytes.max(self.collection_bytes.unwrap_or(0) / 2));
+        }
     }
 }

@@ -153,7 +153,7 @@ impl ReplyRouter {
             return self.finish(waiter, read.0, Reply::Error(ReplyError::AnswerTooLong));
         };
         self.forget_awaited(conn);
-        self.note_collection(conn, command, UNSENT_BYTES_MAX);
+        self.conns.get_mut(conn).into_iter().for_each(|it| it.note_collection(command, UNSENT_BYTES_MAX));
         let streamed = &mut self.streamed;
         (streamed.opened, streamed.has_news) = (streamed.opened.wrapping_add(1), true);
         let next = ChunkRequest {

@@ -43,6 +43,12 @@ pub trait Argument<'a>: Copy + Debug {
     /// 0 if a value has no key, 1 if it is a key, and otherwise more.
     const KEYS_MAX: u8 = 2;
 
+    /// The value, if it is a key.
+    #[inline(always)]
+    fn as_key(&self) -> Option<Key<'a>> {
+        None
+    }
+
     /// Appends the encoded value.
     fn put(&self, out: &mut Vec<u8>);
 
@@ -166,6 +172,11 @@ impl<'a> Argument<'a> for &'a [u8] {
 
 impl<'a> Argument<'a> for Key<'a> {
     const KEYS_MAX: u8 = 1;
+
+    #[inline(always)]
+    fn as_key(&self) -> Option<Self> {
+        Some(*self)
+    }
 
     #[inline(always)]
     fn take_known(input: &mut &'a [u8], known: Option<&Self>) -> Result<Self, Malformed> {

@@ -31,6 +31,12 @@ macro_rules! operations {
                     out.extend_from_slice(&Self::OPCODE);
                     $($crate::command::operation::Argument::put(&self.$field, out);)*
                 }
+
+                #[inline]
+                fn only_key(&self) -> Option<$crate::Key<'_>> {
+                    let first = None$(.or($crate::command::operation::Argument::as_key(&self.$field)))*;
+                    first.filter(|_| const { Decoded::has_one_key($number) })
+                }
             }
         )*
 

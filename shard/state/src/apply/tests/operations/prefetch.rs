@@ -31,8 +31,9 @@ fn a_prefetch_ends_at_the_row_of_the_named_member() {
         (HGet { key: small, field: b"f7" }.encode(), None),
     ] {
         let (tree, operation) = (replica.apply.tree(), operation.as_operation());
-        let mut prefetch =
-            Prefetch::of_operation(tree, crate::REDIS_KEYSPACE, operation).expect("it names a collection");
+        let mut prefetch = Prefetch::of_operation(tree, crate::REDIS_KEYSPACE, operation)
+            .map(|it| it.0)
+            .expect("it names a collection");
         while prefetch.advance(tree) {}
         let row = &prefetch.place.row;
         let found = tree.get(row, prefetch.place.hash, Timestamp::MAX, |_, cell| cell.to_owned());
