@@ -81,6 +81,7 @@
 //! | `users-confirmed-unstored` | a deleted user can log in again after a restart without a majority |
 //! | `outdated-files-imported` | a restart with an old ACL file brings a deleted user back |
 //! | `undo-missing` | a command that fails inside MULTI keeps its writes |
+//! | `unlocked-key-set` | a script sets a key that it has not locked |
 
 mod tests {
     use pinion_io::planted::assert_caught;

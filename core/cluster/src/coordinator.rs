@@ -380,14 +380,24 @@ impl Coordinator {
         let mut batches: Vec<(Lane, Batch)> = Vec::new();
         // The lane of each connection's last job, if that job has joined a batch.
         let mut joined: FxHashMap<Client, Option<Lane>> = FxHashMap::default();
+        // The same for the previous job of the queue. The jobs of a pipeline are mostly neighbors.
+        let mut previous: Option<(Client, Option<Lane>)> = None;
         self.pipelines.held.clear();
-        for queued in &mut self.queue {
+        let queue_len = self.queue.len();
+        for (index, queued) in self.queue.iter_mut().enumerate() {
             let lane = if queued.waits_aside { Lane::Aside } else { queued.lane };
-            let last = joined.entry(queued.conn).or_insert_with(|| {
-                let is_held =
-                    queued.position == Position::Later && !queued.is_running && has_much_unread(queued.conn);
-                self.pipelines.held.extend(is_held.then_some(queued.conn));
-                (!is_held).then_some(lane)
+            if let Some((conn, last)) = previous.take_if(|(conn, _)| *conn != queued.conn) {
+                joined.insert(conn, last);
+            }
+            let (_, last) = previous.get_or_insert_with(|| {
+                let last = joined.get(&queued.conn).copied().unwrap_or_else(|| {
+                    let is_held = queued.position == Position::Later
+                        && !queued.is_running
+                        && has_much_unread(queued.conn);
+                    self.pipelines.held.extend(is_held.then_some(queued.conn));
+                    (!is_held).then_some(lane)
+                });
+                (queued.conn, last)
             });
             if last.take() != Some(lane) || queued.is_running {
                 continue;
@@ -395,15 +405,15 @@ impl Coordinator {
             if is_short_of_memory && queued.has_long_reply {
                 queued.not_before = queued.not_before.max(now.plus_millis(MEMORY_PAUSE_MILLIS));
             }
-            let Some(at) = opens_at(&self.running, lane).map(|at| at.max(queued.not_before)) else {
-                continue;
-            };
+            let known = batches.iter().position(|(other, _)| *other == lane);
+            let opens_at = if known.is_some() { Some(now) } else { opens_at(&self.running, lane) };
+            let Some(at) = opens_at.map(|at| at.max(queued.not_before)) else { continue };
             if at > now {
                 self.next_start = self.next_start.into_iter().chain([at]).min();
                 continue;
             }
-            let known = batches.iter().position(|(other, _)| *other == lane).unwrap_or_else(|| {
-                batches.push((lane, Batch::new(lane.is_serial(), rules.notifies)));
+            let known = known.unwrap_or_else(|| {
+                batches.push((lane, Batch::new(lane.is_serial(), rules.notifies, queue_len - index)));
                 batches.len() - 1
             });
             if batches[known].1.is_full() {
@@ -457,6 +467,7 @@ impl Coordinator {
             counters.keyspace_hits += lookups[0];
             counters.keyspace_misses += lookups[1];
             let (mut has_gaps, mut delayed, mut recovered) = (false, Vec::new(), FxHashSet::default());
+            finished.reserve(verdicts.len());
             for mut verdict in verdicts {
                 // Most jobs end in the order of their arrival.
                 let at = match self.queue.front() {
@@ -480,9 +491,9 @@ impl Coordinator {
                 if let (Some(Err(Abort::Conflict(group))), CONFLICTS_MAX..) =
                     (&verdict.result, queued.conflicts)
                 {
-                    verdict.touched.add_group(*group);
+                    verdict.touched.get_or_insert_default().add_group(*group);
                 }
-                verdict.touched.regroup(&link, &self.link);
+                verdict.touched.iter_mut().for_each(|touched| touched.regroup(&link, &self.link));
                 counters.transaction_retries += u64::from(matches!(verdict.result, Some(Err(_))));
                 if let Some(reply) = queued.conclude(verdict, &self.link, begun, &contested) {
                     counters.transactions += 1;
@@ -547,6 +558,9 @@ impl Queued {
         contested: &BTreeSet<u64>,
     ) -> Option<Result<Vec<u8>, ReplyError>> {
         self.is_running = false;
+        if let Some(Ok(reply)) = verdict.result {
+            return Some(Ok(reply));
+        }
         // Its wait for other long jobs is no outage, so it must not use up the timeout.
         let must_wait =
             self.lane != Lane::Peeks && matches!(verdict.result, None | Some(Err(Abort::NeedsRoom)));
@@ -555,15 +569,12 @@ impl Queued {
             self.rounds_aside = self.rounds_aside.saturating_add(1);
         }
         if self.lane == Lane::Peeks && verdict.result.is_none() {
-            (self.lane, self.job.declared) = (Lane::Reads, verdict.touched);
+            (self.lane, self.job.declared) = (Lane::Reads, *verdict.touched.unwrap_or_default());
             return None;
         }
-        let abort = match verdict.result? {
-            Ok(reply) => return Some(Ok(reply)),
-            Err(abort) => abort,
-        };
+        let abort = verdict.result?.err()?;
         let (declared, now) = (&mut self.job.declared, link.now());
-        declared.merge(&verdict.touched);
+        verdict.touched.iter().for_each(|touched| declared.merge(touched));
         match abort {
             // A read needs no space. It has only shared the batch of some writes.
             Abort::Refused(ReplyError::NoSpace) | Abort::Unavailable(_, ReplyError::NoSpace)

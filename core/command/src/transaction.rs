@@ -16,7 +16,7 @@ use pinion_state::operation::keyspace::{Query, RestoreString, Write};
 use pinion_state::operation::{Encode, OperationBuf, Sequence};
 use pinion_state::part::{Part, array_items, parts};
 use pinion_state::{ALL_DATABASES, Command, Key, Keyspace, Read, Reply, ReplyError, Slot};
-pub use script::BlockCommand;
+pub use script::{BlockCommand, Frame};
 
 use pinion_protocol::resp::limits::REQUEST_BYTES_MAX;
 use pinion_protocol::resp::{Encoder, OwnedRequest, Request};
@@ -298,10 +298,12 @@ impl Transaction {
         if self.is_aborted {
             return Ok(());
         }
-        let writes = super::Label::of(command, request).spec().is_some_and(|spec| spec.has_flag("write"));
+        let writes = self.writes
+            || matches!(action, Some(Action::Write(_)))
+            || super::Label::of(command, request).spec().is_some_and(|spec| spec.has_flag("write"));
         let request = OwnedRequest::from(request);
         self.hold(request.bytes() + OVERHEAD_BYTES)?;
-        self.writes |= writes;
+        self.writes = writes;
         self.queue.get_or_insert_default().push(request);
         Ok(())
     }

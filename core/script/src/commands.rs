@@ -1,21 +1,25 @@
 //! Runs the commands that a script calls, with the permissions of its client.
 
 use std::cell::OnceCell;
+use std::pin::pin;
 use std::sync::LazyLock;
 
 use pinion_command::acl::{Denied, Users};
 use pinion_command::transaction::{Source, has_no_effect, lists_keys, step_of};
 use pinion_command::{
-    Action, COUNT, Client, CommandError, CommandId, Databases, Label, Local, PubSubAsk, Server, TABLE,
-    answer, find, key_uses, resolve, sort_in_script,
+    Action, COUNT, Client, CommandError, CommandId, Databases, Label, Local, PubSubAsk, Server, Spec, TABLE,
+    answer, encode, find, key_uses, resolve, sort_in_script,
 };
 use pinion_protocol::bus::Space;
 use pinion_protocol::resp::{Encoder, Protocol, Request};
+use pinion_state::operation::Program;
 use pinion_state::part::{Part, reply_of};
 use pinion_state::transaction::{Abort, Session};
-use pinion_state::{Keyspace, ReplyError, ScanPosition, TypeFilter};
+use pinion_state::{Keyspace, List, ReplyError, ScanPosition, TypeFilter};
+use smallvec::SmallVec;
 
-use super::convert::{REPLY_BYTES_MAX, SHORT_REPLY_BYTES};
+use super::convert::REPLY_BYTES_MAX;
+use super::engine::{Called, Fiber};
 use super::stop::Stop;
 use super::{Caller, Coverage, Question, Scripts};
 
@@ -48,6 +52,8 @@ pub struct Commands<'a> {
     pub has_unsupported_call: bool,
 }
 
+type Resolved<'r> = Result<(CommandId, Action<'r>), CommandError<'r>>;
+
 /// What the commands without keys may know of the server.
 struct Face<'a> {
     users: &'a Users,
@@ -79,18 +85,60 @@ impl Server for Face<'_> {
     fn settings(&self, _: &mut dyn FnMut(&str, &str)) {}
 }
 
+/// Runs a command in the session, and returns its reply as parts.
+#[inline]
+fn run<'s>(
+    session: &'s mut Session,
+    fiber: Fiber<'_>,
+    keyspace: Keyspace,
+    program: &Program<'_>,
+) -> Result<&'s [u8], Abort> {
+    // Only a job that is dropped cannot wait, and nobody takes its result.
+    session.run_blocking(keyspace, program, &|step| fiber.block_on(step).unwrap_or(Err(Abort::Unknown)))
+}
+
+/// Whether a read-only script is denied a command.
+fn counts_as_write(spec: &Spec) -> bool {
+    spec.has_flag("write") || matches!(spec.name, "publish" | "spublish" | "pfcount")
+}
+
+/// What a command needs besides its parser, when a script calls it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rule {
+    Nothing,
+    /// A script that may write.
+    Writes,
+    /// All checks of [`Commands::admit`].
+    Special,
+}
+
+static RULES: LazyLock<[Rule; COUNT]> = LazyLock::new(|| {
+    TABLE.each_ref().map(|spec| {
+        if !spec.subcommands.is_empty()
+            || spec.has_flag("noscript")
+            || matches!(spec.name, "sort" | "sort_ro")
+        {
+            Rule::Special
+        } else if counts_as_write(spec) {
+            Rule::Writes
+        } else {
+            Rule::Nothing
+        }
+    })
+});
+
 impl<'a> Commands<'a> {
     /// `redis.acl_check_cmd`.
-    pub fn may_call(&self, request: Request<'_>) -> Vec<u8> {
+    pub fn may_call(&self, request: Request<'_>) -> &'static [u8] {
         match find(request) {
             Ok((_, spec)) if !spec.takes(request.len()) => {
-                b"-ERR Wrong number of args calling Redis command from script\r\n".into()
+                b"-ERR Wrong number of args calling Redis command from script\r\n"
             }
             Ok((command, spec)) if self.caller.identity.user().check(command, spec, &request).is_ok() => {
-                b"#t\r\n".into()
+                b"#t\r\n"
             }
-            Ok(_) => b"#f\r\n".into(),
-            Err(_) => b"-ERR Invalid command passed to redis.acl_check_cmd()\r\n".into(),
+            Ok(_) => b"#f\r\n",
+            Err(_) => b"-ERR Invalid command passed to redis.acl_check_cmd()\r\n",
         }
     }
 
@@ -116,7 +164,6 @@ impl<'a> Commands<'a> {
     }
 
     /// Applies the rules for commands in scripts.
-    #[cold]
     fn check<'r>(
         &mut self,
         request: Request<'r>,
@@ -139,9 +186,7 @@ impl<'a> Commands<'a> {
         if let Some(&CommandError::NoPermission(name, denied)) = error {
             return Err(self.deny(name, denied, &request));
         }
-        if self.is_read_only
-            && (spec.has_flag("write") || matches!(spec.name, "publish" | "spublish" | "pfcount"))
-        {
+        if self.is_read_only && counts_as_write(spec) {
             return Err(CommandError::Text("ERR Write commands are not allowed from read-only scripts."));
         }
         if let Some(refusal) = self.growth_refusal.filter(|refusal| refusal.applies_to(spec)) {
@@ -155,16 +200,9 @@ impl<'a> Commands<'a> {
         Ok(())
     }
 
-    /// Checks and parses a command.
-    fn admit<'r>(&mut self, request: Request<'r>) -> Result<(CommandId, Action<'r>), CommandError<'r>> {
-        static IS_ALLOWED: LazyLock<[bool; COUNT]> = LazyLock::new(|| {
-            TABLE.each_ref().map(|spec| spec.subcommands.is_empty() && !spec.has_flag("noscript"))
-        });
-        let resolved = resolve(request, &self.caller.identity);
-        if self.is_read_only
-            || self.growth_refusal.is_some()
-            || !resolved.as_ref().is_ok_and(|(command, _)| IS_ALLOWED[command.index()])
-        {
+    /// Checks a parsed command, and adapts it to scripts.
+    fn admit<'r>(&mut self, request: Request<'r>, resolved: Resolved<'r>) -> Resolved<'r> {
+        if !resolved.as_ref().is_ok_and(|(command, _)| self.needs_no_check(*command)) {
             self.check(request, resolved.as_ref().err())?;
         }
         match resolved? {
@@ -185,33 +223,70 @@ impl<'a> Commands<'a> {
         Databases { selected: self.database, ..self.caller.databases }
     }
 
-    /// `redis.call`. Returns the encoded reply. The script ignores that unless it `is_used`.
-    pub async fn call(
+    #[inline]
+    fn needs_no_check(&self, command: CommandId) -> bool {
+        let rule = RULES[command.index()];
+        self.growth_refusal.is_none() && (rule == Rule::Nothing || rule == Rule::Writes && !self.is_read_only)
+    }
+
+    /// `redis.call`. Appends the encoded reply.
+    pub fn call(
         &mut self,
         session: &mut Session,
-        request: Request<'_>,
-        protocol: Protocol,
-        is_used: bool,
-    ) -> Result<Vec<u8>, Stop> {
-        let mut reply = Vec::with_capacity(SHORT_REPLY_BYTES);
-        let encoder = &mut Encoder::new(&mut reply, protocol);
-        match self.admit(request) {
+        fiber: Fiber<'_>,
+        called @ Called { request, protocol, .. }: Called<'_>,
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Stop> {
+        let (resolved, items);
+        resolved = resolve(request, &self.caller.identity);
+        let (command, program) = match resolved {
+            Ok((command, ref action)) if self.needs_no_check(command) => match action {
+                Action::Write(write) => (command, Program::Command(*write)),
+                Action::Read(read) => (command, Program::Read(*read)),
+                Action::Operation(operation) => (command, Program::Operation(operation.as_operation())),
+                Action::Keyed(keyed) => {
+                    items = SmallVec::<&[u8], 8>::from_iter((0..keyed.len()).flat_map(|at| keyed.items(at)));
+                    let list = List::new(&items);
+                    let read = || Program::Read(keyed.read(list).expect("it is a write or a read"));
+                    (command, keyed.write(list).map_or_else(read, Program::Command))
+                }
+                _ => return self.call_other(session, fiber, called, resolved, reply),
+            },
+            _ => return self.call_other(session, fiber, called, resolved, reply),
+        };
+        let parts = run(session, fiber, Keyspace::of_database(self.database), &program)?;
+        encode(command, reply_of(parts), &mut Encoder::new(reply, protocol));
+        self.track(command, &request);
+        Ok(())
+    }
+
+    /// The rest of [`Commands::call`]: errors, checks, and commands that are no plain reads or writes.
+    #[inline(never)]
+    fn call_other<'r>(
+        &mut self,
+        session: &mut Session,
+        fiber: Fiber<'_>,
+        Called { request, protocol, is_used }: Called<'r>,
+        resolved: Resolved<'r>,
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Stop> {
+        let encoder = &mut Encoder::new(reply, protocol);
+        match self.admit(request, resolved) {
             Err(error) if error.is_limitation() || error.is_no_space() => return Err(Stop::at_limit(error)),
             Err(error) => error.encode(encoder),
             Ok((_, Action::Local(local))) if has_no_effect(local) => {
-                return Ok(self.answer(local, &request, protocol, session.time_ms()));
+                encoder.raw(&self.answer(local, &request, protocol, session.time_ms()));
             }
             Ok((_, Action::PubSub(PubSubAsk::Publish(space)))) => {
                 self.keep_message(&request)?;
-                let count =
-                    if is_used { Box::pin(self.count_receivers(session, space, &request)).await } else { 0 };
-                encoder.integer(count);
+                let count = pin!(self.count_receivers(session, space, &request));
+                encoder.integer(if is_used { fiber.block_on(count)? } else { 0 });
             }
             Ok((command, action @ (Action::FlushAll | Action::FlushDb))) => {
-                Box::pin(self.flush(session, command, action, encoder)).await?;
+                fiber.block_on(pin!(self.flush(session, command, action, encoder)))??;
             }
             Ok((_, action)) if lists_keys(&action) => {
-                Box::pin(self.list_keys(session, &request, action, usize::MAX, encoder)).await?;
+                fiber.block_on(pin!(self.list_keys(session, &request, action, usize::MAX, encoder)))??;
             }
             Ok((command, action)) => match step_of(self.database, command, action) {
                 Ok((keyspace, operation, source)) => {
@@ -220,11 +295,9 @@ impl<'a> Commands<'a> {
                     {
                         return Err(Stop::at_limit(error));
                     }
-                    let parts = session.run(keyspace, operation.as_operation()).await?;
-                    source.encode(|| reply_of(&parts), encoder);
-                    if self.caller.tracks_reads {
-                        self.track(command, &request);
-                    }
+                    let parts = run(session, fiber, keyspace, &Program::Operation(operation.as_operation()))?;
+                    source.encode(|| reply_of(parts), encoder);
+                    self.track(command, &request);
                 }
                 Err(_) => {
                     self.has_unsupported_call = true;
@@ -233,7 +306,7 @@ impl<'a> Commands<'a> {
                 }
             },
         }
-        Ok(reply)
+        Ok(())
     }
 
     fn answer(&mut self, local: Local, request: &Request<'_>, protocol: Protocol, time_ms: u64) -> Vec<u8> {
@@ -247,9 +320,11 @@ impl<'a> Commands<'a> {
     }
 
     /// Reports the keys of a command that only reads. They stay locked until the core has taken them.
-    #[cold]
+    #[inline]
     fn track(&self, command: CommandId, request: &Request<'_>) {
-        if let Some(spec) = Label::of(command, request).spec().filter(|spec| spec.has_flag("readonly")) {
+        if self.caller.tracks_reads
+            && let Some(spec) = Label::of(command, request).spec().filter(|spec| spec.has_flag("readonly"))
+        {
             for (at, _) in key_uses(spec, request) {
                 self.scripts.mailbox.note_read(self.caller.conn, request.arg(at));
             }

@@ -2,6 +2,7 @@
 
 use pinion_protocol::resp::reply::Token;
 use pinion_protocol::resp::{Encoder, Protocol};
+use pinion_state::operation::sorted_set::ScoreText;
 
 use super::engine::{Done, Halt, Lua, Type, put_number, take_number};
 use super::library::{DEPTH_MAX, until_zero};
@@ -28,12 +29,29 @@ fn wrap(lua: &mut Lua<'_>, name: &str) {
     lua.set_field(-2, name);
 }
 
-/// Appends a number in the form that replies give it.
-pub fn put_double(number: f64, out: &mut Vec<u8>) {
-    if number.is_nan() {
-        return put_number(number, 17, out);
+/// A number in the form that replies give it.
+pub enum DoubleText {
+    Score(ScoreText),
+    /// The C library spells NaN.
+    NotANumber(Vec<u8>),
+}
+
+impl DoubleText {
+    pub fn of(number: f64) -> Self {
+        if !number.is_nan() {
+            return Self::Score(ScoreText::shortest(number));
+        }
+        let mut text = Vec::new();
+        put_number(number, 17, &mut text);
+        Self::NotANumber(text)
     }
-    out.extend_from_slice(pinion_state::operation::sorted_set::ScoreText::shortest(number).bytes());
+
+    pub fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Score(text) => text.bytes(),
+            Self::NotANumber(text) => text,
+        }
+    }
 }
 
 /// Pushes the first value of `input`, which the server's own encoder has written.
@@ -97,34 +115,41 @@ fn on_one_line(text: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes the result of a script. It reads tables without their metamethods.
-pub struct Writer {
-    pub out: Vec<u8>,
+pub struct Writer<'a> {
+    out: &'a mut Vec<u8>,
+    /// Where the reply begins in `out`.
+    start: usize,
     /// The client's protocol.
     protocol: Protocol,
     charged_bytes: usize,
 }
 
-impl Writer {
-    pub fn new(protocol: Protocol) -> Self {
-        Self { out: Vec::with_capacity(SHORT_REPLY_BYTES), protocol, charged_bytes: 0 }
+impl<'a> Writer<'a> {
+    pub const fn new(out: &'a mut Vec<u8>, protocol: Protocol) -> Self {
+        Self { start: out.len(), charged_bytes: out.len(), out, protocol }
     }
 
-    pub fn encoder(&mut self) -> Encoder<'_> {
-        Encoder::new(&mut self.out, self.protocol)
+    fn encoder(&mut self) -> Encoder<'_> {
+        Encoder::new(self.out, self.protocol)
+    }
+
+    /// Replaces the reply with an error.
+    pub fn fail(&mut self, text: &[u8]) {
+        self.out.truncate(self.start);
+        self.encoder().error(text);
     }
 
     /// Appends the value at `index`.
     pub fn value(&mut self, lua: &mut Lua<'_>, index: i32, depth: usize) -> Done {
-        let is_true = lua.is_true(index);
         match lua.type_of(index) {
             Type::String => self.encoder().bulk(lua.bytes(index).unwrap_or_default()),
             Type::Number => self.encoder().integer(lua.check_integer(index)?),
-            Type::Boolean => match (lua.context().protocol.get(), self.protocol) {
-                (Protocol::Resp3, Protocol::Resp3) => {
+            Type::Boolean => match (lua.context().protocol.get(), self.protocol, lua.is_true(index)) {
+                (Protocol::Resp3, Protocol::Resp3, is_true) => {
                     self.encoder().raw(if is_true { b"#t\r\n" } else { b"#f\r\n" })
                 }
-                (Protocol::Resp2, _) if !is_true => self.encoder().null(),
-                _ => self.encoder().integer(is_true.into()),
+                (Protocol::Resp2, _, false) => self.encoder().null(),
+                (.., is_true) => self.encoder().integer(is_true.into()),
             },
             Type::Table if depth >= DEPTH_MAX || !lua.reserve(8) => {
                 self.encoder().error(b"ERR reached lua stack limit")
@@ -136,7 +161,7 @@ impl Writer {
             }
             _ => self.encoder().null(),
         }
-        if self.out.len() > REPLY_BYTES_MAX {
+        if self.out.len() - self.start > REPLY_BYTES_MAX {
             return lua.halt(Halt::Reply);
         }
         lua.charge_bytes(64 + self.out.len() - std::mem::replace(&mut self.charged_bytes, self.out.len()))
@@ -150,14 +175,14 @@ impl Writer {
     }
 
     fn table(&mut self, lua: &mut Lua<'_>, table: i32, depth: usize) -> Done {
-        if Self::has(lua, table, "err", Type::String) {
+        if !lua.may_have_fields(table) {
+            self.array(lua, table, depth)?;
+        } else if Self::has(lua, table, "err", Type::String) {
             self.encoder().error(until_zero(lua.bytes(-1).unwrap_or_default()));
         } else if Self::has(lua, table, "ok", Type::String) {
             self.encoder().simple_bytes(&on_one_line(until_zero(lua.bytes(-1).unwrap_or_default())));
         } else if Self::has(lua, table, "double", Type::Number) {
-            let mut text = Vec::new();
-            put_double(lua.check_number(-1)?, &mut text);
-            self.encoder().double_text(&text);
+            self.encoder().double_text(DoubleText::of(lua.check_number(-1)?).bytes());
         } else if Self::has(lua, table, "big_number", Type::String) {
             let text = on_one_line(lua.bytes(-1).unwrap_or_default());
             match self.protocol {

@@ -1,9 +1,11 @@
 //! Runs Lua 5.1 on a stack of its own, so that a script can be suspended at any point.
 //!
 //! Lua 5.1 cannot yield across `pcall`, a metamethod or a hook. Switching the native stack can. A
-//! [`Run`] is therefore a state machine: it is resumed with an answer, and returns its next [`Ask`].
+//! script calls its [`Host`] on that stack, so a command that need not wait is a plain function call. One
+//! that must wait suspends the [`Fiber`], and with it the future of [`Engine::run`].
 
 mod arguments;
+mod fiber;
 mod internals;
 mod meter;
 mod number;
@@ -12,19 +14,19 @@ mod state;
 mod strings;
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::collections::BTreeMap;
 
 use corosensei::stack::DefaultStack;
-use corosensei::{Coroutine, CoroutineResult};
+pub use fiber::Fiber;
 use meter::Meter;
 pub use meter::{Halt, MEMORY_BYTES_MAX, STEPS_MAX};
 pub use number::{put_number, take_number, truncate};
-use pinion_protocol::resp::{OwnedRequest, Protocol};
+use pinion_protocol::resp::{OwnedRequest, Protocol, Request};
 pub use stack::{Done, Error, Lua, Native, Return, Slot, Standard, Type};
-use state::{Shared, State};
+use state::State;
 
 use super::library;
-use super::source::Function;
+use super::source::{Digest, Function};
 
 /// The native stack of a script. Lua nests at most 200 C calls, and the libraries at most 1,000
 /// values. Only the pages that are touched take memory.
@@ -34,15 +36,39 @@ const IDLE_STATES_MAX: usize = 4;
 /// A state that holds more than this after a run forgets its compiled scripts.
 const IDLE_BYTES_MAX: usize = 8 << 20;
 
-/// What a suspended script needs from its caller.
+/// The [`Host`] has ended the script, and keeps the reason.
 #[derive(Debug)]
-pub enum Ask {
-    /// A chance to do other work. The answer is ignored.
-    Pause,
-    /// Run this command. The answer is its reply in this protocol. `is_used` is false if the script discards it.
-    Call { request: OwnedRequest, protocol: Protocol, is_used: bool },
-    /// Tell whether the user may run this command. The answer is a RESP3 boolean or an error.
-    MayCall(OwnedRequest),
+pub struct Stopped;
+
+/// A command that a script calls.
+#[derive(Clone, Copy)]
+pub struct Called<'a> {
+    pub request: Request<'a>,
+    /// The protocol of the reply.
+    pub protocol: Protocol,
+    /// False if the script discards the reply.
+    pub is_used: bool,
+}
+
+/// What a running script needs from the server.
+pub trait Host {
+    /// Runs a command, and appends its encoded reply.
+    fn call(&mut self, fiber: Fiber<'_>, called: Called<'_>, reply: &mut Vec<u8>) -> Result<(), Stopped>;
+
+    /// Tells whether the user may run a command, as a RESP3 boolean or an error.
+    fn may_call(&self, request: Request<'_>) -> &'static [u8];
+
+    /// Takes a chance to let other work run.
+    fn pause(&mut self, fiber: Fiber<'_>) -> Result<(), Stopped>;
+}
+
+/// A script or a library that a state has compiled.
+#[derive(Clone, Copy)]
+pub struct Compiled {
+    /// Its index in the table [`Slot::Compiled`].
+    pub index: i32,
+    /// Whether it needs the read-only proxy as its environment.
+    pub may_set_globals: bool,
 }
 
 /// The state of one run that library functions share.
@@ -57,6 +83,12 @@ pub struct Context {
     pub failed_at: Cell<Option<(Vec<u8>, i32)>>,
     /// The functions that were registered, while a library is being loaded.
     pub registered: RefCell<Option<Vec<Function>>>,
+    /// What the table [`Slot::Compiled`] holds. It outlasts the run.
+    pub compiled: RefCell<BTreeMap<Digest, Compiled>>,
+    /// Whether [`Slot::JsonSettings`] is set.
+    pub has_json_settings: Cell<bool>,
+    /// The request and the reply of the current command. All commands reuse these buffers.
+    pub buffers: RefCell<(OwnedRequest, Vec<u8>)>,
 }
 
 struct Machine {
@@ -68,7 +100,7 @@ impl Machine {
     fn new() -> Self {
         let mut state = State::new();
         state.shared.meter.begin(STEPS_MAX);
-        state.enter(None, library::install);
+        state.enter(library::install);
         Self { state, stack: DefaultStack::new(STACK_BYTES).expect("the address space has room for a stack") }
     }
 }
@@ -80,32 +112,51 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Prepares `task` to run on a state with the libraries loaded. `seed` seeds `math.random`.
-    pub fn start<T: 'static>(
+    /// Runs `task` on a state with the libraries loaded. `seed` seeds `math.random`. Dropping the future
+    /// ends the script.
+    pub async fn run<T>(
         &self,
         seed: u64,
         steps_max: u64,
-        task: impl FnOnce(&mut Lua<'_>) -> T + 'static,
-    ) -> Run<'_, T> {
-        let Machine { mut state, stack } = self.idle.borrow_mut().pop().unwrap_or_else(Machine::new);
+        host: &mut dyn Host,
+        task: impl FnOnce(&mut Lua<'_>) -> T,
+    ) -> Result<T, Halt> {
+        let machine = self.idle.borrow_mut().pop().unwrap_or_else(Machine::new);
+        let mut loan = Loan { engine: self, machine: Some(machine) };
+        let Machine { state, stack } = loan.machine.as_mut().expect("it was just lent");
         let shared = state.shared.clone();
-        let coroutine = Coroutine::with_stack(stack, move |yielder, _| {
-            let shared = state.shared.clone();
-            shared.meter.begin(steps_max);
-            shared.context.protocol.set(Protocol::Resp2);
-            shared.context.random.set(seed);
-            shared.context.logged_lines.set(0);
-            let had_large_values = shared.meter.has_large_values();
-            let result = state.enter(Some(yielder), task);
-            let halt = shared.meter.halt();
-            if halt != Some(Halt::Cancelled) {
-                shared.meter.begin(steps_max);
-            }
+        let (meter, context) = (&shared.meter, &shared.context);
+        fiber::run(&shared, stack, host, || {
+            meter.begin(steps_max);
+            context.protocol.set(Protocol::Resp2);
+            context.random.set(seed);
+            context.logged_lines.set(0);
+            let had_large_values = meter.has_large_values();
+            let result = state.enter(task);
+            let halt = meter.halt();
             // A cancelled run leaves its garbage to the next one.
-            let _ = state.enter(Some(yielder), |lua| clean(lua, &shared.meter, had_large_values));
-            (halt.map_or(Ok(result), Err), state)
-        });
-        Run { engine: self, shared, coroutine: Some(coroutine) }
+            if halt != Some(Halt::Cancelled) {
+                meter.begin(steps_max);
+            }
+            let _ = state.enter(|lua| clean(lua, meter, had_large_values));
+            halt.map_or(Ok(result), Err)
+        })
+        .await
+    }
+}
+
+/// Returns a machine to its engine, however its run ends.
+struct Loan<'a> {
+    engine: &'a Engine,
+    machine: Option<Machine>,
+}
+
+impl Drop for Loan<'_> {
+    fn drop(&mut self) {
+        let mut idle = self.engine.idle.borrow_mut();
+        if idle.len() < IDLE_STATES_MAX && !std::thread::panicking() {
+            idle.extend(self.machine.take());
+        }
     }
 }
 
@@ -120,57 +171,9 @@ fn clean(lua: &mut Lua<'_>, meter: &Meter, had_large_values: bool) -> Done {
         if lua.used_bytes() > IDLE_BYTES_MAX {
             lua.push_table(0);
             lua.set_slot(Slot::Compiled);
+            lua.context().compiled.take();
             lua.collect_garbage()?;
         }
     }
     Ok(())
-}
-
-/// What a [`Run`] returns when it is resumed.
-#[derive(Debug)]
-pub enum Resumed<T> {
-    Ask(Ask),
-    Done(Result<T, Halt>),
-}
-
-type Script<T> = Coroutine<Vec<u8>, Ask, (Result<T, Halt>, State)>;
-
-/// A running script. Dropping it ends the script.
-pub struct Run<'a, T> {
-    engine: &'a Engine,
-    shared: Rc<Shared>,
-    /// `None` after the end.
-    coroutine: Option<Script<T>>,
-}
-
-impl<T> Run<'_, T> {
-    /// The steps that the script has taken, and the memory of its state.
-    pub fn usage(&self) -> (u64, usize) {
-        (self.shared.meter.steps(), self.shared.meter.used_bytes())
-    }
-
-    /// Runs the script until it needs something. The first answer is ignored.
-    pub fn resume(&mut self, answer: Vec<u8>) -> Resumed<T> {
-        let (result, state) = match self.coroutine.as_mut().expect("the script has not ended").resume(answer)
-        {
-            CoroutineResult::Yield(ask) => return Resumed::Ask(ask),
-            CoroutineResult::Return(end) => end,
-        };
-        let stack = self.coroutine.take().expect("it has just run").into_stack();
-        let mut idle = self.engine.idle.borrow_mut();
-        if idle.len() < IDLE_STATES_MAX {
-            idle.push(Machine { state, stack });
-        }
-        Resumed::Done(result)
-    }
-}
-
-/// The stack has C frames and cannot be unwound, so the script is resumed with an error that it cannot catch.
-impl<T> Drop for Run<'_, T> {
-    fn drop(&mut self) {
-        while self.coroutine.as_ref().is_some_and(|coroutine| coroutine.started() && !coroutine.done()) {
-            self.shared.meter.stop(Halt::Cancelled);
-            self.resume(Vec::new());
-        }
-    }
 }

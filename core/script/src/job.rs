@@ -7,9 +7,9 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use pinion_cluster::coordinator::{Job, Preparation, Program, Run};
-use pinion_command::transaction::BlockCommand;
+use pinion_command::transaction::{BlockCommand, Frame};
 use pinion_command::{Callee, NO_SCRIPT, ScriptAsk};
-use pinion_protocol::resp::{Encoder, OwnedRequest};
+use pinion_protocol::resp::{Encoder, Request};
 use pinion_state::operation::{Operation, OperationBuf};
 use pinion_state::part::{Part, parts};
 use pinion_state::transaction::{Abort, Footprint, Link, Session};
@@ -18,7 +18,8 @@ use smallvec::SmallVec;
 
 use super::commands::Commands;
 use super::convert::{REPLY_BYTES_MAX, SHORT_REPLY_BYTES};
-use super::engine::{Ask, Halt, Lua, Resumed as Progress, STEPS_MAX};
+use super::engine::{Halt, Lua, STEPS_MAX};
+use super::host::{SHARED_BYTES_MAX, SessionHost};
 use super::libraries::{Libraries, Library, sources_of_payload};
 use super::registry::{self, Ticket, Wanted};
 use super::source::{Digest, Failure, Flags, SOURCE_BYTES_MAX, Source, failure};
@@ -26,22 +27,11 @@ use super::stop::Stop;
 use super::task::{self, Call};
 use super::{Caller, Coverage, Scripts};
 
-/// A script that exceeds one of these bounds starts again in a session of its own. There it holds no
-/// locks of other jobs, and it can be killed. A core runs one such session at a time, and another for
-/// a script that flushes.
-const SHARED_MILLIS_MAX: u64 = 1_000;
-const SHARED_STEPS_MAX: u64 = 4_000_000;
-const SHARED_BYTES_MAX: usize = 32 << 20;
-/// Any script can be killed after this long.
-const KILLABLE_MILLIS: u64 = 100;
-/// A step can take milliseconds, so steps alone do not end every endless script.
-const RUN_MILLIS_MAX: u64 = 30_000;
 /// After this many failed commits, a call locks the libraries, so that changes of them cannot starve it.
 const CACHED_COMMITS_MAX: u32 = 3;
 /// The steps for loading one library.
 const LOAD_STEPS_MAX: u64 = 20_000_000;
 
-const TOO_SLOW: &str = "TOOLONG the script exceeded 30 seconds and was undone: split its work";
 const TOO_MANY_KEYS: &str = "TOOLONG KEYS and DBSIZE read at most 262144 keys inside MULTI, so the transaction was undone: send them outside MULTI";
 
 struct ScriptJob {
@@ -70,60 +60,74 @@ pub fn job(
     watches: Option<OperationBuf>,
     steps: &mut dyn Iterator<Item = BlockCommand>,
 ) -> Job {
-    let (mut declared, mut bytes, mut is_writer) = (Footprint::default(), 0, false);
-    let mut declare = |declared: &mut Footprint, keyspace, operation: Operation<'_>| {
-        bytes += operation.bytes().len();
-        if declared.add_operation(link, keyspace, operation) {
-            declared.add_flush(link.groups().iter().copied());
-        }
-    };
-    watches.iter().for_each(|watches| declare(&mut declared, REDIS_KEYSPACE, watches.as_operation()));
-    let mut script_bytes = 0;
-    let mut plan = |step: BlockCommand| {
-        let mut wanted = None;
-        match &step {
-            BlockCommand::Operation(keyspace, operation) => {
-                declare(&mut declared, *keyspace, operation.as_operation())
-            }
-            BlockCommand::WholeDatabase { request, .. } => {
-                script_bytes += request.bytes();
-                link.groups().iter().for_each(|&group| declared.add_group(group));
-            }
-            BlockCommand::Script { ask, request, database } => {
-                script_bytes += request.bytes();
-                is_writer |= *ask == ScriptAsk::Flush || ask.changes_libraries();
-                if let (ScriptAsk::Run { callee, key_count, .. }, request) = (*ask, request.as_request()) {
-                    declared.add_keys(
-                        link,
-                        Keyspace::of_database(*database),
-                        request.args(3).take(key_count),
-                    );
-                    wanted = match (callee, request.arg(1)) {
-                        (Callee::Text, text) => {
-                            (text.len() <= SOURCE_BYTES_MAX).then(|| Wanted::Script(Digest::of(text)))
-                        }
-                        (Callee::Digest, digest) => Digest::parse(digest).map(Wanted::Script),
-                        (Callee::Function, _) => Some(Wanted::Libraries),
-                    };
-                }
-            }
-        }
-        (step, wanted)
-    };
-    let steps = steps.map(&mut plan).collect();
-    let ticket = Cell::new(scripts.registry.admit(is_writer));
-    let program = Rc::new(ScriptJob {
+    let mut program = Rc::new(ScriptJob {
         scripts: scripts.clone(),
         caller,
         watches,
-        steps,
-        ticket,
-        is_writer,
+        steps: SmallVec::new(),
+        ticket: Cell::default(),
+        is_writer: false,
         has_used_libraries: Cell::new(false),
         commits: Cell::new(0),
         coverage: OnceCell::new(),
     });
-    Job { program, declared, is_shared: false, bytes: bytes + script_bytes }
+    let (job, mut declared, mut bytes) =
+        (Rc::get_mut(&mut program).expect("it is new"), Footprint::default(), 0);
+    if let Some(watches) = &job.watches {
+        bytes += declare_operation(link, REDIS_KEYSPACE, watches.as_operation(), &mut declared);
+    }
+    for step in steps {
+        bytes += declare(link, &step, &mut declared);
+        if let BlockCommand::Script { ask, .. } = step {
+            job.is_writer |= ask == ScriptAsk::Flush || ask.changes_libraries();
+        }
+        let wanted = wanted_by(&step);
+        job.steps.push((step, wanted));
+    }
+    job.ticket.set(scripts.registry.admit(job.is_writer));
+    Job { program, declared, is_shared: false, bytes }
+}
+
+/// Adds the keys that a step names. Returns its size.
+fn declare(link: &Link, step: &BlockCommand, declared: &mut Footprint) -> usize {
+    match step {
+        BlockCommand::Operation(keyspace, operation) => {
+            declare_operation(link, *keyspace, operation.as_operation(), declared)
+        }
+        BlockCommand::WholeDatabase { request, .. } => {
+            link.groups().iter().for_each(|&group| declared.add_group(group));
+            request.bytes()
+        }
+        BlockCommand::Script { ask, request, database } => {
+            if let ScriptAsk::Run { key_count, .. } = *ask {
+                let keys = request.as_request().args(3).take(key_count);
+                declared.add_keys(link, Keyspace::of_database(*database), keys);
+            }
+            request.bytes()
+        }
+    }
+}
+
+fn declare_operation(
+    link: &Link,
+    keyspace: Keyspace,
+    operation: Operation<'_>,
+    declared: &mut Footprint,
+) -> usize {
+    if declared.add_operation(link, keyspace, operation) {
+        declared.add_flush(link.groups().iter().copied());
+    }
+    operation.bytes().len()
+}
+
+/// What a step will look up in the registry.
+fn wanted_by(step: &BlockCommand) -> Option<Wanted> {
+    let BlockCommand::Script { ask: ScriptAsk::Run { callee, .. }, request, .. } = step else { return None };
+    match (callee, request.as_request().arg(1)) {
+        (Callee::Text, text) => (text.len() <= SOURCE_BYTES_MAX).then(|| Wanted::Script(Digest::of(text))),
+        (Callee::Digest, digest) => Digest::parse(digest).map(Wanted::Script),
+        (Callee::Function, _) => Some(Wanted::Libraries),
+    }
 }
 
 impl Drop for ScriptJob {
@@ -153,9 +157,7 @@ impl Program for ScriptJob {
     }
 
     fn run<'a>(&'a self, session: &'a mut Session, link: &'a Link) -> Run<'a> {
-        Box::pin(async {
-            self.run_steps(session, link).await.inspect(|_| self.commits.update(|count| count + 1))
-        })
+        Box::pin(self.run_steps(session, link))
     }
 }
 
@@ -164,7 +166,7 @@ impl ScriptJob {
         if let Some(watches) = &self.watches {
             let verdict = session.run(REDIS_KEYSPACE, watches.as_operation()).await?;
             if parts(&verdict).next() != Some(Part::Array(0)) {
-                return Ok(verdict);
+                return Ok(self.await_commit(verdict));
             }
         }
         let mut out = Vec::with_capacity(SHORT_REPLY_BYTES);
@@ -174,7 +176,9 @@ impl ScriptJob {
                 BlockCommand::Operation(keyspace, operation) => Some((*keyspace, operation.as_operation())),
                 _ => None,
             });
-            if let Some(fetch) = session.fetch_ahead(number as usize, rest) {
+            if self.steps.len() > 1
+                && let Some(fetch) = session.fetch_ahead(number as usize, rest)
+            {
                 fetch.await?;
             }
             let database = match step {
@@ -200,30 +204,38 @@ impl ScriptJob {
                 has_unsupported_call: false,
             };
             let mut runner = Runner { job: self, session: &mut *session, link, commands };
-            let outcome = match runner.step(step, *wanted).await {
-                Ok(reply) if runner.commands.has_unsupported_call && reply.starts_with(b"-") => {
-                    Err(Stop::with_encoded(&reply))
+            let frame = Frame::begin(&mut out);
+            let outcome = match runner.step(step, *wanted, &mut out).await {
+                Ok(()) if runner.commands.has_unsupported_call && out[frame.start..].starts_with(b"-") => {
+                    Err(Stop::with_encoded(&out[frame.start..]))
                 }
                 outcome => outcome,
             };
-            let reply = match outcome {
-                Ok(reply) => reply,
-                Err(Stop::Failed(text)) => runner.encoded(|encoder| encoder.error(&text)),
+            match outcome {
+                Ok(()) => {}
+                Err(Stop::Failed(text)) => {
+                    out.truncate(frame.start);
+                    Encoder::new(&mut out, self.caller.protocol).error(&text);
+                }
                 Err(Stop::Aborted(abort)) => return Err(abort),
                 Err(Stop::Ended(text)) => {
                     session.end_job(false);
                     session.begin_job();
-                    out.clear();
+                    out = Vec::new();
                     Part::Failure(&text).put(&mut out);
-                    return Ok(out);
+                    break;
                 }
-            };
-            Part::Array(1 + 3 * runner.commands.message_count).put(&mut out);
-            Part::Bulk(&reply).put(&mut out);
-            out.extend(runner.commands.messages);
+            }
+            frame.end(&mut out, runner.commands.message_count, &runner.commands.messages);
             check_reply(&out, session)?;
         }
-        Ok(out)
+        Ok(self.await_commit(out))
+    }
+
+    /// Notes that a run has come as far as its commit.
+    fn await_commit(&self, reply: Vec<u8>) -> Vec<u8> {
+        self.commits.update(|count| count + 1);
+        reply
     }
 }
 
@@ -251,109 +263,74 @@ impl Runner<'_> {
         reply
     }
 
-    /// Returns the encoded reply.
-    async fn step(&mut self, step: &BlockCommand, wanted: Option<Wanted>) -> Result<Vec<u8>, Stop> {
+    /// Appends the encoded reply.
+    async fn step(
+        &mut self,
+        step: &BlockCommand,
+        wanted: Option<Wanted>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Stop> {
         let (ask, request) = match step {
-            BlockCommand::Script { ask, request, .. } => (*ask, request),
+            BlockCommand::Script { ask, request, .. } => (*ask, request.as_request()),
             BlockCommand::WholeDatabase { request, .. } => {
                 let reply = Box::pin(self.commands.run_queued(self.session, request.as_request())).await?;
-                return reply.ok_or_else(|| Stop::Ended(TOO_MANY_KEYS.into()));
+                out.extend(reply.ok_or_else(|| Stop::Ended(TOO_MANY_KEYS.into()))?);
+                return Ok(());
             }
             BlockCommand::Operation(..) => unreachable!("the session runs it"),
         };
-        match ask {
-            ScriptAsk::Run { callee: Callee::Function, is_read_only, key_count } => {
-                self.call_function(request.clone(), is_read_only, key_count).await
-            }
-            ScriptAsk::Run { callee, is_read_only, key_count } => {
-                let (script, is_stored) =
-                    self.find_script(callee, request.as_request().arg(1), wanted).await?;
-                self.check_flags(script.script_flags()?, is_read_only)?;
-                let (source, request, protocol) = (script.clone(), request.clone(), self.job.caller.protocol);
-                let evaluate = move |lua: &mut Lua<'_>| {
-                    task::evaluate(lua, &source, Call { request: request.as_request(), key_count, protocol })
-                };
-                let reply = self.drive(false, STEPS_MAX, evaluate).await?;
-                // It is stored last, so that a long script does not hold the locks of the registry.
-                if !is_stored && !self.is_short_of_space() {
-                    Box::pin(registry::store_script(self.session, &script)).await?;
-                }
-                Ok(reply)
-            }
-            _ => Box::pin(self.manage(ask, request)).await,
+        let ScriptAsk::Run { callee, is_read_only, key_count } = ask else {
+            out.extend(Box::pin(self.manage(ask, request)).await?);
+            return Ok(());
+        };
+        let call = Call { request, key_count, protocol: self.job.caller.protocol };
+        if callee == Callee::Function {
+            return self.call_function(call, is_read_only, out).await;
         }
+        let digest = if let Some(Wanted::Script(digest)) = &wanted { Some(digest) } else { None };
+        let cached =
+            digest.and_then(|digest| self.job.scripts.registry.script(self.job.ticket.get(), digest));
+        let (script, is_stored) = match (cached, digest) {
+            (Some(script), _) => (script, true),
+            (None, Some(digest)) if callee == Callee::Digest => {
+                let stored = Box::pin(registry::read_script(self.session, *digest)).await?;
+                (Rc::new(stored.ok_or_else(|| Failure::from(NO_SCRIPT))?), true)
+            }
+            _ => (Rc::new(Source::new(request.arg(1)).map_err(Stop::Ended)?), false),
+        };
+        self.check_flags(script.script_flags()?, is_read_only)?;
+        self.drive(false, STEPS_MAX, |lua| task::evaluate(lua, &script, call, out)).await?;
+        // It is stored last, so that a long script does not hold the locks of the registry.
+        if !is_stored && !self.is_short_of_space() {
+            Box::pin(registry::store_script(self.session, &script)).await?;
+        }
+        Ok(())
     }
 
-    /// Runs a task on a Lua state, and serves what it asks for.
-    async fn drive<T: 'static>(
+    /// Runs a task on a Lua state.
+    async fn drive<T>(
         &mut self,
         is_function: bool,
         steps_max: u64,
-        task: impl FnOnce(&mut Lua<'_>) -> Result<T, Failure> + 'static,
+        task: impl FnOnce(&mut Lua<'_>) -> Result<T, Failure>,
     ) -> Result<T, Stop> {
-        let scripts = &*self.job.scripts;
-        let mut run = scripts.engine.start(self.commands.random.u64(..), steps_max, task);
-        let (mut answer, mut running, begun) = (Vec::new(), None, self.link.now());
-        loop {
-            answer = match run.resume(answer) {
-                Progress::Ask(Ask::Call { request, protocol, is_used }) => {
-                    // The time of a script is limited, so the limits on work apply to each of its commands.
-                    self.session.forget_work();
-                    self.commands.call(self.session, request.as_request(), protocol, is_used).await?
-                }
-                Progress::Ask(Ask::MayCall(request)) => self.commands.may_call(request.as_request()),
-                Progress::Ask(Ask::Pause) => {
-                    self.link.pace().await;
-                    Vec::new()
-                }
-                Progress::Done(Err(Halt::Steps)) if steps_max == LOAD_STEPS_MAX => {
-                    return Err(failure(&[b"Error registering functions: ERR FUNCTION LOAD timeout"]).into());
-                }
-                Progress::Done(result) => return Ok(result??),
-            };
-            let ((steps, bytes), millis) = (run.usage(), self.link.now().nanos_since(begun) / 1_000_000);
-            let is_long = steps > SHARED_STEPS_MAX || bytes > SHARED_BYTES_MAX || millis > SHARED_MILLIS_MAX;
-            if (is_long || millis > KILLABLE_MILLIS)
-                && running.get_or_insert_with(|| scripts.busy.enter(is_function)).is_killed()
-            {
-                return Err(Halt::Cancelled.into());
+        let seed = self.commands.random.u64(..);
+        let mut host = SessionHost::new(self.session, self.link, &mut self.commands, is_function);
+        let result = self.job.scripts.engine.run(seed, steps_max, &mut host, task).await;
+        match (host.stop.take(), result) {
+            (Some(stop), _) => Err(stop),
+            (None, Err(Halt::Steps)) if steps_max == LOAD_STEPS_MAX => {
+                Err(failure(&[b"Error registering functions: ERR FUNCTION LOAD timeout"]).into())
             }
-            if is_long && !self.session.is_alone() {
-                return Err(Abort::NeedsRoom.into());
-            }
-            if millis > RUN_MILLIS_MAX {
-                return Err(Stop::Ended(TOO_SLOW.into()));
-            }
-        }
-    }
-
-    /// The script that EVAL or EVALSHA names, and whether it is known to be stored.
-    async fn find_script(
-        &mut self,
-        callee: Callee,
-        named: &[u8],
-        wanted: Option<Wanted>,
-    ) -> Result<(Rc<Source>, bool), Stop> {
-        let digest = if let Some(Wanted::Script(digest)) = wanted { Some(digest) } else { None };
-        match (
-            digest.and_then(|digest| self.job.scripts.registry.script(self.job.ticket.get(), digest)),
-            digest,
-        ) {
-            (Some(script), _) => Ok((script, true)),
-            (None, Some(digest)) if callee == Callee::Digest => {
-                let stored = Box::pin(registry::read_script(self.session, digest)).await?;
-                Ok((Rc::new(stored.ok_or_else(|| Failure::from(NO_SCRIPT))?), true))
-            }
-            _ => Ok((Rc::new(Source::new(named).map_err(Stop::Ended)?), false)),
+            (None, result) => Ok(result??),
         }
     }
 
     /// SCRIPT LOAD.
     async fn load_script(&mut self, text: &[u8]) -> Result<Digest, Stop> {
-        let script = Rc::new(Source::new(text).map_err(Stop::Ended)?);
+        let script = Source::new(text).map_err(Stop::Ended)?;
         script.script_flags()?;
-        let compiled = script.clone();
-        self.drive(false, STEPS_MAX, move |lua| task::compile(lua, &compiled)).await?;
+        self.drive(false, STEPS_MAX, |lua| task::compile(lua, &script)).await?;
         if self.is_short_of_space() && !registry::has_script(self.session, script.digest).await? {
             return Err(Stop::at_limit(pinion_command::CommandError::NO_SPACE));
         }
@@ -385,10 +362,10 @@ impl Runner<'_> {
 
     async fn call_function(
         &mut self,
-        request: Rc<OwnedRequest>,
+        call: Call<'_>,
         is_read_only: bool,
-        key_count: usize,
-    ) -> Result<Vec<u8>, Stop> {
+        out: &mut Vec<u8>,
+    ) -> Result<(), Stop> {
         let ScriptJob { scripts, ticket, has_used_libraries, commits, .. } = self.job;
         let may_use_cache = commits.get() < CACHED_COMMITS_MAX;
         let cached = may_use_cache.then(|| scripts.registry.libraries(ticket.get(), self.session)).flatten();
@@ -397,20 +374,14 @@ impl Runner<'_> {
             Some(libraries) => libraries,
             None => Rc::new(Box::pin(registry::read_libraries(self.session)).await?),
         };
-        let found = libraries.function(request.as_request().arg(1));
+        let found = libraries.function(call.request.arg(1));
         let (library, function) = found.ok_or_else(|| failure(&[b"Function not found"]))?;
         self.check_flags(Some(function.flags), is_read_only)?;
-        let (source, name, protocol) =
-            (library.source.clone(), function.name.clone(), self.job.caller.protocol);
-        let invoke = move |lua: &mut Lua<'_>| {
-            task::invoke(lua, &source, &name, Call { request: request.as_request(), key_count, protocol })
-        };
-        self.drive(true, STEPS_MAX, invoke).await
+        self.drive(true, STEPS_MAX, |lua| task::invoke(lua, &library.source, &function.name, call, out)).await
     }
 
     /// The subcommands of SCRIPT and FUNCTION.
-    async fn manage(&mut self, ask: ScriptAsk, request: &OwnedRequest) -> Result<Vec<u8>, Stop> {
-        let request = request.as_request();
+    async fn manage(&mut self, ask: ScriptAsk, request: Request<'_>) -> Result<Vec<u8>, Stop> {
         match ask {
             ScriptAsk::Kill { functions } => {
                 return Ok(self.encoded(|encoder| self.job.scripts.busy.kill(functions, encoder)));
@@ -482,8 +453,7 @@ impl Runner<'_> {
 
     async fn load_library(&mut self, source: Source) -> Result<Library, Stop> {
         let (name, source) = (source.library_name()?.to_vec(), Rc::new(source));
-        let loaded = source.clone();
-        let functions = self.drive(true, LOAD_STEPS_MAX, move |lua| task::load(lua, &loaded)).await?;
+        let functions = self.drive(true, LOAD_STEPS_MAX, |lua| task::load(lua, &source)).await?;
         Ok(Library { name, source, functions })
     }
 }

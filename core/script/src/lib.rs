@@ -11,7 +11,7 @@
 //! | `libraries` | the set of function libraries |
 //! | `registry` | stores scripts and libraries for all nodes, and caches them |
 //! | `job` | EVAL, FCALL, SCRIPT and FUNCTION as a program of the coordinator |
-//! | `commands` | the commands that a script calls |
+//! | `host`, `commands` | the limits of a running script; the commands that it calls |
 //! | `mailbox` | what scripts ask their core |
 //! | `busy` | SCRIPT KILL |
 
@@ -19,6 +19,7 @@ mod busy;
 mod commands;
 mod convert;
 mod engine;
+mod host;
 pub mod job;
 mod libraries;
 mod library;

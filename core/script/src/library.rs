@@ -18,6 +18,9 @@ use super::engine::{Done, Error, Lua, Return, Slot, Standard, Type};
 /// The deepest nesting of a JSON text, a MessagePack value or a reply.
 pub const DEPTH_MAX: usize = 1000;
 
+/// The globals that hold the arguments of a script.
+pub const ARGUMENTS: [(Slot, &str); 2] = [(Slot::Keys, "KEYS"), (Slot::Arguments, "ARGV")];
+
 /// Pushes the table of a library.
 type Push = fn(&mut Lua<'_>);
 
@@ -71,16 +74,26 @@ pub fn install(lua: &mut Lua<'_>) {
 /// Undoes what a run may have changed.
 pub fn reset(lua: &mut Lua<'_>) {
     lua.reset_environment();
-    lua.push_nil();
-    lua.set_slot(Slot::JsonSettings);
+    if lua.context().has_json_settings.take() {
+        lua.push_nil();
+        lua.set_slot(Slot::JsonSettings);
+    }
 }
 
 /// Removes the arguments of the last script. The next script needs no such call, because it replaces them.
 pub fn forget_arguments(lua: &mut Lua<'_>) {
+    lua.push_slot(Slot::Keys);
+    let has_none = lua.is_absent(-1);
+    lua.pop(1);
+    if has_none {
+        return;
+    }
     lua.push_slot(Slot::Globals);
-    for name in ["KEYS", "ARGV"] {
+    for (slot, name) in ARGUMENTS {
         lua.push_nil();
         lua.set_field(-2, name);
+        lua.push_nil();
+        lua.set_slot(slot);
     }
     lua.pop(1);
 }

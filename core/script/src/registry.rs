@@ -217,8 +217,8 @@ impl Registry {
         self.writers.get() == 0 && ticket.max(self.written.get()) <= self.validated.get()
     }
 
-    pub fn script(&self, ticket: Ticket, digest: Digest) -> Option<Rc<Source>> {
-        self.cache.borrow().scripts.get(&digest).filter(|_| self.is_valid(ticket)).cloned()
+    pub fn script(&self, ticket: Ticket, digest: &Digest) -> Option<Rc<Source>> {
+        self.cache.borrow().scripts.get(digest).filter(|_| self.is_valid(ticket)).cloned()
     }
 
     /// The cached libraries. The session then commits only if they are still current.

@@ -38,7 +38,9 @@ impl Digest {
 
     /// Accepts 40 bytes in either case. Other letters name no script.
     pub fn parse(text: &[u8]) -> Option<Self> {
-        <[u8; 40]>::try_from(text).ok().map(|hex| Self(hex.map(|digit| digit.to_ascii_lowercase())))
+        let mut hex = <[u8; 40]>::try_from(text).ok()?;
+        hex.make_ascii_lowercase();
+        Some(Self(hex))
     }
 
     pub const fn hex(&self) -> &[u8] {
@@ -108,11 +110,12 @@ impl Source {
 
     /// The flags of a script, or `None` if it has no `#!` line.
     pub fn script_flags(&self) -> Result<Option<Flags>, Failure> {
+        if !self.text.starts_with(b"#!") {
+            return Ok(None);
+        }
         let mut words = self.header().ok_or_else(|| failure(&[b"Invalid script shebang"]))?;
-        match words.next() {
-            None => return Ok(None),
-            Some(b"#!lua") => {}
-            Some(engine) => return Err(failure(&[b"Unexpected engine in script shebang: ", engine])),
+        if let Some(engine) = words.next().filter(|engine| *engine != b"#!lua") {
+            return Err(failure(&[b"Unexpected engine in script shebang: ", engine]));
         }
         let mut flags = Flags::default();
         for word in words {

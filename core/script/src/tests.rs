@@ -1,31 +1,73 @@
 //! The sandbox and the limits of the engine. `tests/it/oracle/scripts.rs` compares its results with Redis.
 
-use pinion_protocol::resp::{OwnedRequest, Protocol};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
-use super::engine::{Ask, Engine, Halt, Resumed, Run};
+use pinion_io::task::yield_now;
+use pinion_protocol::resp::{OwnedRequest, Protocol, Request};
+
+use super::engine::{Called, Engine, Fiber, Halt, Host, Lua, Stopped};
 use super::source::Source;
 use super::task::{Call, evaluate, invoke};
 
 const STEPS: u64 = 20_000_000;
 
-fn start<'a>(engine: &'a Engine, steps_max: u64, script: &str) -> Run<'a, String> {
-    let source = Source::new(script.as_bytes()).expect("it is short");
-    engine.start(1, steps_max, move |lua| {
-        let request = OwnedRequest::from_parts(b"eval0".to_vec(), &[4, 4, 5]);
-        let call = Call { request: request.as_request(), key_count: 0, protocol: Protocol::Resp2 };
-        String::from_utf8_lossy(&evaluate(lua, &source, call).unwrap_or_else(|failure| failure)).into_owned()
-    })
+/// Every command waits once, and then replies OK.
+#[derive(Default)]
+struct TestHost {
+    pauses: u64,
+    /// Whether the script uses the reply of each command.
+    uses: Vec<bool>,
 }
 
-/// Runs a script whose commands all reply OK. Returns its outcome and how often it offered to pause.
-fn run(engine: &Engine, steps_max: u64, script: &str) -> (Result<String, Halt>, u64) {
-    let (mut run, mut pauses) = (start(engine, steps_max, script), 0);
+impl Host for TestHost {
+    fn call(&mut self, fiber: Fiber<'_>, called: Called<'_>, reply: &mut Vec<u8>) -> Result<(), Stopped> {
+        self.uses.push(called.is_used);
+        fiber.block_on(pin!(yield_now())).map_err(|_| Stopped)?;
+        reply.extend(b"+OK\r\n");
+        Ok(())
+    }
+
+    fn may_call(&self, _: Request<'_>) -> &'static [u8] {
+        b"#t\r\n"
+    }
+
+    fn pause(&mut self, _: Fiber<'_>) -> Result<(), Stopped> {
+        self.pauses += 1;
+        Ok(())
+    }
+}
+
+fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
+    future.poll(&mut Context::from_waker(Waker::noop()))
+}
+
+fn finish<F: Future>(future: F) -> F::Output {
+    let mut future = pin!(future);
     loop {
-        match run.resume(b"+OK\r\n".to_vec()) {
-            Resumed::Ask(ask) => pauses += u64::from(matches!(ask, Ask::Pause)),
-            Resumed::Done(outcome) => return (outcome, pauses),
+        if let Poll::Ready(output) = poll(future.as_mut()) {
+            return output;
         }
     }
+}
+
+/// The task of a script with one key and these arguments.
+fn task(script: &str, arguments: &[&str]) -> impl FnOnce(&mut Lua<'_>) -> String + use<> {
+    let (source, mut request) =
+        (Source::new(script.as_bytes()).expect("it is short"), OwnedRequest::default());
+    ["eval", "", "1", "key"].iter().chain(arguments).for_each(|argument| request.push(argument.as_bytes()));
+    move |lua| {
+        let call = Call { request: request.as_request(), key_count: 1, protocol: Protocol::Resp2 };
+        let mut reply = Vec::new();
+        let failure = evaluate(lua, &source, call, &mut reply).err();
+        String::from_utf8_lossy(&failure.unwrap_or(reply)).into_owned()
+    }
+}
+
+/// Returns the outcome of a script, and how often it offered to pause.
+fn run(engine: &Engine, steps_max: u64, script: &str) -> (Result<String, Halt>, u64) {
+    let mut host = TestHost::default();
+    (finish(engine.run(1, steps_max, &mut host, task(script, &[]))), host.pauses)
 }
 
 fn reply(engine: &Engine, script: &str) -> String {
@@ -50,18 +92,42 @@ fn catchers(body: &str) -> [String; 7] {
 fn a_function_does_not_see_the_arguments_of_the_last_script() {
     let engine = Engine::default();
     assert_eq!(reply(&engine, "return #ARGV"), ":0\r\n");
-    let mut run = engine.start(1, STEPS, |lua| {
+    let call_function = |lua: &mut Lua<'_>| {
         let library = Source::new(b"redis.register_function('f', function() return ARGV end)").unwrap();
-        let request = OwnedRequest::from_parts(b"fcall0".to_vec(), &[5, 5, 6]);
+        let (request, mut reply) = (OwnedRequest::from_parts(b"fcall0".to_vec(), &[5, 5, 6]), Vec::new());
         let call = Call { request: request.as_request(), key_count: 0, protocol: Protocol::Resp2 };
-        String::from_utf8(invoke(lua, &library, b"f", call).unwrap()).unwrap()
-    });
-    let reply = loop {
-        if let Resumed::Done(reply) = run.resume(Vec::new()) {
-            break reply.unwrap();
-        }
+        invoke(lua, &library, b"f", call, &mut reply).unwrap();
+        String::from_utf8(reply).unwrap()
     };
-    assert!(reply.contains("nonexistent global variable 'ARGV'"), "{reply}");
+    let outcome = finish(engine.run(1, STEPS, &mut TestHost::default(), call_function)).unwrap();
+    assert!(outcome.contains("nonexistent global variable 'ARGV'"), "{outcome}");
+    assert_eq!(reply(&engine, "return #ARGV"), ":0\r\n");
+}
+
+#[test]
+fn changes_to_the_arguments_do_not_reach_the_next_script() {
+    let engine = Engine::default();
+    let run = |script: &str, arguments: &[&str]| {
+        finish(engine.run(1, STEPS, &mut TestHost::default(), task(script, arguments))).unwrap()
+    };
+    let describe = "local words = {tostring(getmetatable(ARGV))}
+        for key, value in pairs(ARGV) do words[#words + 1] = key .. '=' .. value end
+        return {ok = table.concat(words, ' ')}";
+    for change in [
+        "ARGV[1] = nil",
+        "ARGV[2] = {}",
+        "ARGV[3] = 'z'",
+        "ARGV[0] = 'z'",
+        "ARGV.a, ARGV.b, ARGV.c = 1, 2, 3 ARGV.a = nil",
+        "ARGV.a, ARGV.b = 1, 2",
+        "setmetatable(ARGV, {})",
+        "table.remove(ARGV, 1)",
+    ] {
+        for (arguments, expected) in [(&["c", "d"][..], "+nil 1=c 2=d\r\n"), (&["c"], "+nil 1=c\r\n")] {
+            assert_eq!(run(change, &["a", "b"]), "$-1\r\n");
+            assert_eq!(run(describe, arguments), expected, "{change}");
+        }
+    }
 }
 
 #[test]
@@ -87,12 +153,11 @@ fn a_script_cannot_catch_a_limit() {
 fn a_dropped_script_ends_and_returns_its_state() {
     let engine = Engine::default();
     for script in catchers("redis.pcall('ping') while true do end") {
-        let mut run = start(&engine, u64::MAX, &script);
-        while !matches!(run.resume(Vec::new()), Resumed::Ask(Ask::Call { .. })) {}
-        drop(run);
+        let mut host = TestHost::default();
+        assert!(poll(pin!(engine.run(1, u64::MAX, &mut host, task(&script, &[])))).is_pending());
+        assert_eq!(host.uses.len(), 1);
         assert_eq!(reply(&engine, "return redis.call('ping')"), "+OK\r\n");
     }
-    drop(start(&engine, STEPS, "return 1"));
 }
 
 #[test]
@@ -235,6 +300,28 @@ fn no_reachable_table_can_be_changed() {
 }
 
 #[test]
+fn no_script_can_change_a_global() {
+    let engine = Engine::default();
+    for change in [
+        "redis = 1",
+        "fresh = 1",
+        "local function outer() return function() redis = 1 end end outer()()",
+        "loadstring('redis = 1')()",
+        "getfenv().redis = 1",
+        "getfenv(function() end).redis = 1",
+        "select(2, pcall(getfenv, 2)).redis = 1",
+        "coroutine.wrap(function() rawset(getfenv(1), 'redis', 1) end)()",
+    ] {
+        assert!(reply(&engine, change).contains("Attempt to modify a readonly table"), "{change}");
+    }
+    assert_eq!(reply(&engine, "return getfenv(1) == _G"), ":1\r\n");
+    assert_eq!(
+        reply(&engine, "local own = {} return getfenv(setfenv(function() end, own)) == own"),
+        ":1\r\n"
+    );
+}
+
+#[test]
 fn a_run_leaves_nothing_to_the_next() {
     let engine = Engine::default();
     let script = "
@@ -261,13 +348,9 @@ fn a_call_tells_whether_its_reply_is_used() {
         ("if redis.call('ping') then end", true),
         ("local _, reply = pcall(redis.call, 'ping')", true),
     ] {
-        let mut run = start(&engine, STEPS, script);
-        let is_used = loop {
-            if let Resumed::Ask(Ask::Call { is_used, .. }) = run.resume(Vec::new()) {
-                break is_used;
-            }
-        };
-        assert_eq!(is_used, expected, "{script}");
+        let mut host = TestHost::default();
+        finish(engine.run(1, STEPS, &mut host, task(script, &[]))).unwrap();
+        assert_eq!(host.uses, [expected], "{script}");
     }
 }
 

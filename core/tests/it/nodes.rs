@@ -54,6 +54,7 @@ mod scheduler;
 mod scripts;
 mod sentinel;
 mod shipping;
+mod single_rows;
 mod snapshots;
 mod spread;
 mod staged;

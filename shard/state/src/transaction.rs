@@ -31,7 +31,7 @@ mod timeout;
 
 pub use peek::{Peekable, peek};
 pub use recovery::Recovery;
-pub use session::{ROUNDS_ASIDE_MAX, Session, Terms, await_locks};
+pub use session::{BlockOn, ROUNDS_ASIDE_MAX, Session, Terms, await_locks};
 pub use timeout::postpone;
 
 pub use crate::command::tx::{

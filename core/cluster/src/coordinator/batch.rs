@@ -38,7 +38,7 @@ pub(super) struct Verdict {
     /// `None` if it was not run.
     pub result: Option<Result<Vec<u8>, Abort>>,
     /// The keys that it has asked for beyond those of its batch.
-    pub touched: Footprint,
+    pub touched: Option<Box<Footprint>>,
 }
 
 /// A batch that has ended.
@@ -53,10 +53,10 @@ pub(super) struct Ended {
 }
 
 impl Batch {
-    pub fn new(is_alone: bool, notifies: bool) -> Self {
+    pub fn new(is_alone: bool, notifies: bool, waiting_jobs: usize) -> Self {
         let terms = Terms { is_shared: true, is_alone, notifies, lease_ms: 0 };
         Self {
-            jobs: Vec::new(),
+            jobs: Vec::with_capacity(waiting_jobs.min(JOBS_MAX)),
             declared: Footprint::default(),
             preempts: false,
             terms,
@@ -75,6 +75,7 @@ impl Batch {
         self.jobs.len() >= if self.terms.is_alone { 1 } else { JOBS_MAX } || self.bytes >= BYTES_MAX
     }
 
+    #[inline]
     pub fn add(&mut self, number: u64, conn: Client, job: &Job, lease_ms: u64, until: Mono) {
         self.jobs.push((number, conn, job.program.clone()));
         self.declared.merge(&job.declared);
@@ -85,11 +86,8 @@ impl Batch {
 
     /// The verdicts of its jobs if none is run, possibly because of a `failure`.
     fn unrun(&self, failure: Option<Abort>) -> Vec<Verdict> {
-        let verdict = |(number, ..): &(u64, _, _)| Verdict {
-            number: *number,
-            result: failure.map(Err),
-            touched: Footprint::default(),
-        };
+        let verdict =
+            |(number, ..): &(u64, _, _)| Verdict { number: *number, result: failure.map(Err), touched: None };
         self.jobs.iter().map(verdict).collect()
     }
 

@@ -64,8 +64,8 @@ impl Batch {
             }
         }
         let verdict_of = |(index, reply): (usize, Option<Vec<u8>>)| {
-            let (read, mut touched) = (read_of(index), Footprint::default());
-            if reply.is_none() {
+            let (read, mut touched) = (read_of(index), reply.is_none().then(Box::<Footprint>::default));
+            if let Some(touched) = &mut touched {
                 read.keys().for_each(|key| {
                     touched.add_key(link, Keyspace::of_database(read.database), Key::new(key))
                 });

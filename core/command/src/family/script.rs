@@ -1,12 +1,13 @@
 //! The commands of scripts and functions: declarations and parsers.
 
 use pinion_protocol::resp::{Request, parse_i64};
+use pinion_state::limits::KEY_BYTES_MAX;
 
 use crate::action::{Action, Local};
 use crate::class::Class;
 use crate::error::CommandError;
 use crate::movable::{KeySpec, Movable, counted_keys};
-use crate::parse::{Parsed, integer, is, key_at, pattern};
+use crate::parse::{Parsed, integer, is, pattern};
 use crate::table::{EMPTY, Parse, Spec};
 
 /// A command on scripts or functions. Its texts and names are the arguments of the request.
@@ -312,7 +313,9 @@ fn run<'a>(request: &Request<'a>, callee: Callee, is_read_only: bool) -> Parsed<
     if key_count > request.len() - 3 {
         return Err(CommandError::Text("ERR Number of keys can't be greater than number of args"));
     }
-    (3..3 + key_count).try_for_each(|index| key_at(request, index).map(drop))?;
+    if request.args(3).take(key_count).any(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(CommandError::KeyTooLong);
+    }
     Ok(Action::Script(ScriptAsk::Run { callee, is_read_only, key_count }))
 }
 

@@ -2,8 +2,6 @@
 //!
 //! The reply of such a step is an array: its encoded reply, and then the arguments of each PUBLISH.
 
-use std::rc::Rc;
-
 use pinion_protocol::bus::Space;
 use pinion_protocol::resp::{OwnedRequest, Protocol, Request};
 use pinion_state::operation::{Operation, OperationBuf};
@@ -19,7 +17,7 @@ pub enum BlockCommand {
     Operation(Keyspace, OperationBuf),
     Script {
         ask: ScriptAsk,
-        request: Rc<OwnedRequest>,
+        request: OwnedRequest,
         database: u8,
     },
     /// KEYS, SCAN, DBSIZE, RANDOMKEY, or a flush that may cover only some slots. It runs, and replies, like a script
@@ -32,7 +30,7 @@ pub enum BlockCommand {
 
 impl BlockCommand {
     pub fn script(ask: ScriptAsk, request: &Request<'_>, database: u8) -> Self {
-        Self::Script { ask, request: Rc::new(request.into()), database }
+        Self::Script { ask, request: request.into(), database }
     }
 
     pub(super) fn operation(&self) -> Option<(Keyspace, Operation<'_>)> {
@@ -49,6 +47,40 @@ impl Block {
     pub fn push_script(&mut self, step: BlockCommand) {
         self.steps.push(step);
         self.plan.sources.push(Source::Script(Vec::new()));
+    }
+}
+
+/// The parts around the encoded reply of a script step, which the step writes in place.
+pub struct Frame {
+    /// Where the encoded reply begins.
+    pub start: usize,
+}
+
+impl Frame {
+    /// The header of an array of one part, and that of a bulk whose length is not set yet.
+    const EMPTY: [u8; 10] = [3, 1, 0, 0, 0, 2, 0, 0, 0, 0];
+
+    #[inline]
+    pub fn begin(out: &mut Vec<u8>) -> Self {
+        out.extend_from_slice(&Self::EMPTY);
+        Self { start: out.len() }
+    }
+
+    /// Ends the reply. `messages` holds the arguments of `count` PUBLISH commands, as parts.
+    #[inline]
+    pub fn end(self, out: &mut Vec<u8>, count: u32, messages: &[u8]) {
+        let bytes = u32::try_from(out.len() - self.start).expect("limits bound every reply");
+        let headers = &mut out[self.start - Self::EMPTY.len()..self.start];
+        headers[1..5].copy_from_slice(&(1 + 3 * count).to_le_bytes());
+        headers[6..].copy_from_slice(&bytes.to_le_bytes());
+        out.extend_from_slice(messages);
+    }
+
+    /// The encoded reply, if a job has run one script that has published nothing.
+    #[inline]
+    pub fn only_reply(job_reply: &[u8]) -> Option<&[u8]> {
+        let frame = job_reply.strip_prefix(&Self::EMPTY[..5])?;
+        frame.strip_prefix(&Self::EMPTY[..6])?.get(size_of::<u32>()..)
     }
 }
 
@@ -110,5 +142,25 @@ impl ReplyPlan {
             }
         }
         self.has_deferred()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_is_an_array_of_bulks() {
+        for count in [0, 1] {
+            let (mut reply, mut messages) = (Vec::new(), Vec::new());
+            (0..3 * count).for_each(|_| Part::Bulk(b"m").put(&mut messages));
+            Part::Array(1).put(&mut reply);
+            let frame = Frame::begin(&mut reply);
+            reply.extend(b":1\r\n");
+            frame.end(&mut reply, count, &messages);
+            let head = [Part::Array(1), Part::Array(1 + 3 * count), Part::Bulk(b":1\r\n")];
+            assert!(parts(&reply).eq(head.into_iter().chain(parts(&messages))));
+            assert_eq!(Frame::only_reply(&reply), (count == 0).then_some(&b":1\r\n"[..]));
+        }
     }
 }

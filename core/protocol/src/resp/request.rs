@@ -40,7 +40,7 @@ pub struct Request<'a> {
 }
 
 /// A copy of a request that outlives the receive buffer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct OwnedRequest {
     bytes: Vec<u8>,
     spans: SmallVec<Span, 6>,
@@ -48,13 +48,12 @@ pub struct OwnedRequest {
 
 impl From<&Request<'_>> for OwnedRequest {
     fn from(request: &Request<'_>) -> Self {
-        let mut bytes = Vec::with_capacity(request.args(0).map(<[u8]>::len).sum());
-        let copy = |argument: &[u8]| {
+        let mut bytes = Vec::with_capacity(request.spans.iter().map(|span| span.len as usize).sum());
+        let mut spans: SmallVec<Span, 6> = SmallVec::from(request.spans);
+        for (span, argument) in spans.iter_mut().zip(request.args(0)) {
+            span.start = bytes.len() as u32;
             bytes.extend_from_slice(argument);
-            Span::new(bytes.len() - argument.len(), argument.len())
-        };
-        let mut spans = SmallVec::with_capacity(request.len());
-        spans.extend(request.args(0).map(copy));
+        }
         Self { bytes, spans }
     }
 }
@@ -68,6 +67,20 @@ impl OwnedRequest {
             Span::new(start, end - start)
         };
         Self { spans: ends.iter().map(span).collect(), bytes }
+    }
+
+    /// Removes all arguments, and keeps the memory. One must be pushed before the request is borrowed.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.spans.clear();
+    }
+
+    /// Appends an argument.
+    #[inline]
+    pub fn push(&mut self, argument: &[u8]) {
+        self.spans.push(Span::new(self.bytes.len(), argument.len()));
+        self.bytes.extend_from_slice(argument);
     }
 
     /// Borrows the request.

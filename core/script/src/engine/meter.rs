@@ -97,7 +97,12 @@ impl Meter {
         }
     }
 
+    #[inline]
     fn pause_steps(&self) -> usize {
+        if !self.has_large_values() && self.largest_string_bytes.get() <= COMPARED_BYTES_MAX / PAUSE_STEPS_MAX
+        {
+            return PAUSE_STEPS_MAX;
+        }
         let comparisons = COMPARED_BYTES_MAX / self.largest_string_bytes.get().max(1);
         (PAUSE_BYTES_MAX / self.largest_bytes.get().max(1)).min(comparisons).clamp(1, PAUSE_STEPS_MAX)
     }

@@ -16,9 +16,10 @@ use std::ptr;
 
 use mlua_sys as ffi;
 
+use super::internals::{Content, Table, Thread, Value, bytes_of};
 use super::meter::{Held, STEP_BYTES};
 use super::state::{PAYLOAD, Shared, set_hook, trampoline};
-use super::{Ask, Context};
+use super::{Context, Fiber, Host, Stopped};
 
 /// The parser gets its text in pieces of this size, and can pause between them.
 const SOURCE_PIECE_BYTES: usize = 256;
@@ -37,6 +38,8 @@ pub enum Return {
     Values(i32),
     /// The C function that it guards runs next, with the stack as its arguments.
     Delegate,
+    /// The same, and then this function, with the results of that one on top of the stack.
+    DelegateThen(Native),
 }
 
 /// An error that a [`Native`] raises.
@@ -82,8 +85,11 @@ pub enum Slot {
     Environment,
     /// Maps each read-only proxy to its table.
     Proxies,
-    /// Maps a digest to a compiled script, or to the functions of a library by name.
+    /// An array of the compiled scripts, and of the functions of each library by name.
     Compiled,
+    /// The tables that the globals `KEYS` and `ARGV` hold.
+    Keys,
+    Arguments,
     /// The functions of the library that is being loaded.
     Registered,
     ErrorHandler,
@@ -136,9 +142,10 @@ impl<'a> Lua<'a> {
         unsafe { super::internals::are_results_used(self.state) }
     }
 
-    /// Suspends the script until its caller has answered.
-    pub fn ask(&self, ask: Ask) -> Done<Vec<u8>> {
-        self.shared.ask(ask)
+    /// Calls the host. The script may be suspended or end here.
+    #[inline]
+    pub fn with_host(&self, ask: impl FnOnce(&mut dyn Host, Fiber<'_>) -> Result<(), Stopped>) -> Done {
+        self.shared.with_host(ask)
     }
 
     /// Counts work. The script may pause or end here.
@@ -191,7 +198,7 @@ impl<'a> Lua<'a> {
         for _ in 0..2 {
             // SAFETY: the collector runs no finalizer, because scripts cannot create userdata.
             while unsafe { ffi::lua_gc(self.state, ffi::LUA_GCSTEP, 16) } == 0 {
-                self.ask(Ask::Pause)?;
+                self.with_host(|host, fiber| host.pause(fiber))?;
             }
         }
         self.shared.meter.collected();
@@ -200,8 +207,26 @@ impl<'a> Lua<'a> {
 
     #[inline]
     pub fn top(&self) -> i32 {
-        // SAFETY: the thread is live.
-        unsafe { ffi::lua_gettop(self.state) }
+        let thread = self.state.cast::<Thread>();
+        // SAFETY: the thread is live, and both pointers are in its stack.
+        unsafe { (*thread).top.offset_from((*thread).base) as i32 }
+    }
+
+    /// The content of a slot, or `None` for an argument that was not given.
+    #[inline(always)]
+    fn value(&self, index: i32) -> Option<Value> {
+        // SAFETY: the slot exists.
+        self.given(index).map(|index| unsafe { *(*self.state.cast::<Thread>()).base.add(index as usize - 1) })
+    }
+
+    #[inline(always)]
+    fn push(&self, value: Value) {
+        let thread = self.with_room().cast::<Thread>();
+        // SAFETY: there is a free slot. The collector needs no barrier for the stack.
+        unsafe {
+            (*thread).top.write(value);
+            (*thread).top = (*thread).top.add(1);
+        }
     }
 
     /// Makes room for `count` more values. Returns false at Lua's limit of 8,000.
@@ -246,17 +271,42 @@ impl<'a> Lua<'a> {
 
     #[inline]
     fn table(&self, index: i32) -> i32 {
-        // SAFETY: the slot exists.
-        let kind = unsafe { ffi::lua_type(self.state, self.absolute(index)) };
-        assert!(kind == ffi::LUA_TTABLE, "it is no table");
+        assert!(self.value(index).is_some_and(|value| value.kind == ffi::LUA_TTABLE), "it is no table");
         index
+    }
+
+    fn as_table(&self, index: i32) -> Option<&Table> {
+        let table = self.value(index).filter(|value| value.kind == ffi::LUA_TTABLE);
+        // SAFETY: the value is a table, which lives while it is on the stack. The callers only read it at once.
+        table.map(|table| unsafe { &*table.content.table })
+    }
+
+    /// Whether a value is a table that differs from a new one with room for `items` only in those items.
+    pub fn is_bare_array(&self, index: i32, items: usize) -> bool {
+        self.as_table(index).is_some_and(|table| table.is_bare_array(items))
+    }
+
+    /// Whether two slots hold the same table.
+    pub fn is_same_table(&self, first: i32, second: i32) -> bool {
+        self.as_table(first).zip(self.as_table(second)).is_some_and(|(first, second)| ptr::eq(first, second))
+    }
+
+    /// False if a value is a function that cannot assign to a global, and defines none that can.
+    pub fn may_set_globals(&self, function: i32) -> bool {
+        let function = self.value(function).filter(|value| value.kind == ffi::LUA_TFUNCTION);
+        // SAFETY: the value is a function, which lives while it is on the stack.
+        function.is_none_or(|function| unsafe { &*function.content.closure }.may_set_globals())
+    }
+
+    /// False if a table certainly has no string as a key.
+    pub fn may_have_fields(&self, table: i32) -> bool {
+        self.as_table(table).is_some_and(Table::has_nodes)
     }
 
     #[inline]
     pub fn type_of(&self, index: i32) -> Type {
-        let Some(index) = self.given(index) else { return Type::None };
-        // SAFETY: the slot exists.
-        match unsafe { ffi::lua_type(self.state, index) } {
+        let Some(value) = self.value(index) else { return Type::None };
+        match value.kind {
             ffi::LUA_TNIL => Type::Nil,
             ffi::LUA_TBOOLEAN => Type::Boolean,
             ffi::LUA_TNUMBER => Type::Number,
@@ -281,20 +331,34 @@ impl<'a> Lua<'a> {
     /// A number, or a string that can be read as one.
     #[inline]
     pub fn number(&self, index: i32) -> Option<f64> {
-        let index = self.given(index)?;
-        // SAFETY: the slot exists.
+        let value = self.value(index)?;
+        // SAFETY: the slot exists, and its kind says what it holds.
         unsafe {
+            if value.kind == ffi::LUA_TNUMBER {
+                return Some(value.content.number);
+            }
             let number = ffi::lua_tonumber(self.state, index);
             (number != 0.0 || ffi::lua_isnumber(self.state, index) != 0).then_some(number)
         }
     }
 
+    /// A string, but no number.
+    #[inline(always)]
+    pub fn string(&self, index: i32) -> Option<&[u8]> {
+        let string = self.value(index).filter(|value| value.kind == ffi::LUA_TSTRING)?;
+        // SAFETY: the string lives while it is on the stack, and only methods that take `&mut self` remove or
+        // replace it there.
+        Some(unsafe { bytes_of(string.content.text) })
+    }
+
     /// A string. A number is converted in place.
     #[inline]
     pub fn bytes(&self, index: i32) -> Option<&[u8]> {
+        if let Some(string) = self.string(index) {
+            return Some(string);
+        }
         let (index, mut len) = (self.given(index)?, 0);
-        // SAFETY: the slot exists. The string lives while it is on the stack, and only methods that
-        // take `&mut self` remove or replace a string there.
+        // SAFETY: the slot exists. The new string lives as long as one that `string` returns.
         unsafe {
             let start = ffi::lua_tolstring(self.state, index, &raw mut len);
             (!start.is_null()).then(|| std::slice::from_raw_parts(start.cast(), len))
@@ -315,9 +379,9 @@ impl<'a> Lua<'a> {
         unsafe { ffi::lua_objlen(self.state, self.table(table)) }
     }
 
+    #[inline]
     pub fn push_nil(&self) {
-        // SAFETY: there is a free slot.
-        unsafe { ffi::lua_pushnil(self.with_room()) }
+        self.push(Value { content: Content { number: 0.0 }, kind: ffi::LUA_TNIL });
     }
 
     pub fn push_null(&self) {
@@ -332,8 +396,7 @@ impl<'a> Lua<'a> {
 
     #[inline]
     pub fn push_number(&self, value: f64) {
-        // SAFETY: there is a free slot.
-        unsafe { ffi::lua_pushnumber(self.with_room(), value) }
+        self.push(Value { content: Content { number: value }, kind: ffi::LUA_TNUMBER });
     }
 
     #[inline]
@@ -349,9 +412,9 @@ impl<'a> Lua<'a> {
         unsafe { ffi::lua_createtable(self.with_room(), items.into(), 0) }
     }
 
+    #[inline]
     pub fn push_copy(&self, index: i32) {
-        // SAFETY: the slot exists, and there is a free one.
-        unsafe { ffi::lua_pushvalue(self.with_room(), self.absolute(index)) }
+        self.push(self.value(index).expect("no such slot on the Lua stack"));
     }
 
     pub fn push_slot(&self, slot: Slot) {
@@ -365,9 +428,11 @@ impl<'a> Lua<'a> {
         unsafe { ffi::lua_rawseti_(self.with_removable(1), ffi::LUA_REGISTRYINDEX, slot as i32) }
     }
 
+    #[inline]
     pub fn pop(&mut self, count: i32) {
+        let thread = self.with_removable(count).cast::<Thread>();
         // SAFETY: the values exist and are not borrowed.
-        unsafe { ffi::lua_pop(self.with_removable(count), count) }
+        unsafe { (*thread).top = (*thread).top.sub(count as usize) }
     }
 
     /// Pops all values above `top`.

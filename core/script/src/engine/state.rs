@@ -17,11 +17,11 @@ use std::rc::Rc;
 
 use mlua_sys as ffi;
 
-use super::meter::{Growth, Halt, Meter};
+use super::Context;
+use super::fiber::Borrowed;
+use super::internals::global_of;
+use super::meter::{Growth, Meter};
 use super::stack::{Done, Error, Lua, Native, Return};
-use super::{Ask, Context};
-
-type Yielder = corosensei::Yielder<Vec<u8>, Ask>;
 
 /// After a large allocation, only the main thread runs the hook at once. So a coroutine runs it this often.
 const COROUTINE_HOOK_STEPS: c_int = 2;
@@ -34,30 +34,19 @@ pub(super) struct Shared {
     /// Whether the interpreter or a C library is running, rather than Rust.
     pub is_in_lua: Cell<bool>,
     main: Cell<*mut ffi::lua_State>,
-    /// Suspends the stack of the current run.
-    yielder: Cell<Option<NonNull<Yielder>>>,
+    pub borrowed: Borrowed,
 }
 
 impl Shared {
-    /// Suspends the script until its caller has answered.
-    pub fn ask(&self, ask: Ask) -> Done<Vec<u8>> {
-        let yielder = self.yielder.get().filter(|_| self.meter.halt() != Some(Halt::Cancelled));
-        // SAFETY: `State::enter` sets the pointer only while it borrows the yielder, and the state is
-        // used only on the yielder's stack during that time.
-        let answer = yielder.map(|yielder| unsafe { yielder.as_ref() }.suspend(ask)).unwrap_or_default();
-        self.check_halt().map(|()| answer)
-    }
-
     #[inline]
     pub fn check_halt(&self) -> Done {
         if self.meter.halt().is_some() { Err(Error::Halted) } else { Ok(()) }
     }
 
-    /// Enforces the limits, and lets the caller pause the script.
+    /// Enforces the limits, and lets the host pause the script.
     pub fn pause(&self) -> Done {
         self.meter.schedule_pause();
-        self.check_halt()?;
-        self.ask(Ask::Pause).map(drop)
+        self.with_host(|host, fiber| host.pause(fiber))
     }
 }
 
@@ -76,18 +65,15 @@ impl State {
         Self { main: NonNull::new(main).expect("the allocator refuses nothing here"), shared }
     }
 
-    /// Runs `task` on the empty stack of the main thread. Without a yielder, it never pauses.
-    pub fn enter<T>(&mut self, yielder: Option<&Yielder>, task: impl FnOnce(&mut Lua<'_>) -> T) -> T {
-        self.shared.yielder.set(yielder.map(NonNull::from));
+    /// Runs `task` on the empty stack of the main thread.
+    pub fn enter<T>(&mut self, task: impl FnOnce(&mut Lua<'_>) -> T) -> T {
         // SAFETY: the state is open and idle, and an idle stack has `LUA_MINSTACK` free slots.
         let mut lua = unsafe {
             ffi::lua_settop(self.main.as_ptr(), 0);
             set_hook(self.main.as_ptr(), self.shared.meter.hook_steps());
             Lua::new(self.main.as_ptr(), &self.shared)
         };
-        let result = task(&mut lua);
-        self.shared.yielder.set(None);
-        result
+        task(&mut lua)
     }
 }
 
@@ -102,12 +88,8 @@ impl Drop for State {
 /// # Safety
 /// `state` must be a thread of a [`State`] that outlives `'a`.
 unsafe fn shared_of<'a>(state: *mut ffi::lua_State) -> &'a Shared {
-    let mut shared = ptr::null_mut();
     // SAFETY: `State::new` has made its `Shared` the user data.
-    unsafe {
-        ffi::lua_getallocf(state, &raw mut shared);
-        &*shared.cast()
-    }
+    unsafe { &*(*global_of(state)).allocator_data.cast() }
 }
 
 /// # Safety
@@ -191,7 +173,8 @@ unsafe extern "C-unwind" fn hook(state: *mut ffi::lua_State, _: *mut ffi::lua_De
 #[derive(Clone, Copy)]
 enum Exit {
     Return(c_int),
-    Delegate,
+    /// Call the guarded function, and then possibly another [`Native`].
+    Delegate(Option<Native>),
     /// Raise the value on top of the stack.
     Raise,
     /// Blame this argument. The reason is on top of the stack.
@@ -212,15 +195,24 @@ pub(super) unsafe extern "C-unwind" fn trampoline(state: *mut ffi::lua_State) ->
     // a function `LUA_MINSTACK` free slots. This frame has no destructor.
     unsafe {
         let shared = shared_of(state);
-        let native = std::mem::transmute::<*mut c_void, Native>(ffi::lua_touserdata(state, NATIVE));
-        shared.is_in_lua.set(false);
-        let exit = run(state, shared, native);
-        shared.is_in_lua.set(true);
-        let count = match exit {
-            Exit::Return(count) => count,
-            Exit::Delegate => ffi::lua_tocfunction(state, DELEGATE).map_or(0, |delegate| delegate(state)),
-            Exit::Raise => ffi::lua_error(state),
-            Exit::BadArgument(index) => ffi::luaL_argerror(state, index, ffi::lua_tostring(state, -1)),
+        let mut native = std::mem::transmute::<*mut c_void, Native>(ffi::lua_touserdata(state, NATIVE));
+        let count = loop {
+            shared.is_in_lua.set(false);
+            let exit = run(state, shared, native);
+            shared.is_in_lua.set(true);
+            break match exit {
+                Exit::Return(count) => count,
+                Exit::Delegate(next) => {
+                    let count = ffi::lua_tocfunction(state, DELEGATE).map_or(0, |delegate| delegate(state));
+                    let Some(next) = next else { break count };
+                    // The guarded function may have used some of the free slots.
+                    ffi::luaL_checkstack(state, ffi::LUA_MINSTACK, c"too many arguments".as_ptr());
+                    native = next;
+                    continue;
+                }
+                Exit::Raise => ffi::lua_error(state),
+                Exit::BadArgument(index) => ffi::luaL_argerror(state, index, ffi::lua_tostring(state, -1)),
+            };
         };
         if shared.meter.halt().is_some() {
             ffi::lua_settop(state, 0);
@@ -242,7 +234,8 @@ unsafe fn run(state: *mut ffi::lua_State, shared: &Shared, native: Native) -> Ex
             assert!((0..=lua.top()).contains(&count));
             return Exit::Return(count);
         }
-        Ok(Return::Delegate) => return Exit::Delegate,
+        Ok(Return::Delegate) => return Exit::Delegate(None),
+        Ok(Return::DelegateThen(next)) => return Exit::Delegate(Some(next)),
         Err(Error::OnStack) => return Exit::Raise,
         Err(error) => error,
     };

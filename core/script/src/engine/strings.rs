@@ -15,7 +15,7 @@ use std::{ptr, slice};
 
 use mlua_sys as ffi;
 
-use super::internals::{Global, SWEEPING_STRINGS, Text, WHITES, global_of};
+use super::internals::{Global, SWEEPING_STRINGS, Text, WHITES, bytes_of, global_of};
 
 // SAFETY: this is its declaration in Lua's `lmem.h`.
 unsafe extern "C-unwind" {
@@ -34,14 +34,6 @@ fn hash_of(bytes: &[u8]) -> u32 {
 #[inline]
 const fn bucket_of(hash: u32, bucket_count: c_int) -> usize {
     hash as usize & (bucket_count as usize - 1)
-}
-
-/// # Safety
-/// `text` must be a string that outlives `'a`.
-#[inline]
-unsafe fn bytes_of<'a>(text: *const Text) -> &'a [u8] {
-    // SAFETY: the bytes follow the header in the same allocation.
-    unsafe { slice::from_raw_parts(text.add(1).cast(), (*text).len) }
 }
 
 /// Returns the string with these bytes, and creates it if necessary.
@@ -125,7 +117,7 @@ mod tests {
 
     /// The comparisons that finding each string once takes, after `count` similar ones were created.
     fn comparisons(count: i32) -> usize {
-        State::new().enter(None, |lua| {
+        State::new().enter(|lua| {
             lua.push_table(0);
             for id in 1..=count {
                 lua.push_bytes(format!("{id:08}{}", "x".repeat(1_016)).as_bytes());

@@ -1,6 +1,6 @@
 //! The basic functions, `coroutine` and `math`.
 
-use super::read_only::{check_writable, look_through};
+use super::read_only::{check_writable, hide_globals, look_through};
 use crate::engine::{Done, Error, Lua, Return, Slot, Standard, Type};
 
 /// Lua's limit on the values of one C function.
@@ -18,6 +18,7 @@ pub fn restrict(lua: &mut Lua<'_>) {
         ("setmetatable", check_writable),
         ("rawget", look_through),
         ("next", look_through),
+        ("getfenv", |_| Ok(Return::DelegateThen(hide_globals))),
         ("xpcall", xpcall),
         ("unpack", unpack),
         ("tonumber", charge_strings),

@@ -115,6 +115,7 @@ impl Setting {
             lua.replace(-2);
             lua.push_copy(-1);
             lua.set_slot(Slot::JsonSettings);
+            lua.context().has_json_settings.set(true);
         }
         lua.push_number(value as f64);
         lua.set_item(-2, self.0);

@@ -1,6 +1,8 @@
 //! Read-only tables. Lua 5.1 has none, so a script sees an empty proxy that forwards reads.
 //!
-//! Every function that bypasses metatables calls [`check_writable`] or [`look_through`].
+//! Every function that bypasses metatables calls [`check_writable`] or [`look_through`]. A script
+//! that assigns to no global has the real table of globals as its environment, because a proxy triples the
+//! cost of a read. Only `getfenv` could reveal that table, and it calls [`hide_globals`].
 
 use crate::engine::{Done, Error, Lua, Return, Slot, Type};
 
@@ -77,4 +79,15 @@ pub fn look_through(lua: &mut Lua<'_>) -> Done<Return> {
         lua.replace(1);
     }
     Ok(Return::Delegate)
+}
+
+/// Returns the value on top, or `_G` if that is the table behind `_G`.
+pub fn hide_globals(lua: &mut Lua<'_>) -> Done<Return> {
+    lua.push_slot(Slot::Globals);
+    if lua.is_same_table(-1, -2) {
+        lua.push_slot(Slot::Environment);
+    } else {
+        lua.pop(1);
+    }
+    Ok(Return::Values(1))
 }

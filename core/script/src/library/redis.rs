@@ -4,12 +4,14 @@ use pinion_protocol::resp::limits::{BULK_BYTES_MAX, REQUEST_BYTES_MAX};
 use pinion_protocol::resp::{OwnedRequest, Protocol};
 
 use super::until_zero;
-use crate::convert::{error_text, push_reply, put_double};
-use crate::engine::{Ask, Done, Error, Halt, Lua, Return, Slot, Type, truncate};
+use crate::convert::{DoubleText, error_text, push_reply};
+use crate::engine::{Called, Done, Error, Halt, Lua, Return, Slot, Type, truncate};
 use crate::source::{Digest, Flags, Function, check_name};
 
 /// What a command costs besides its bytes.
 const CALL_STEPS: usize = 64;
+/// The buffers of a command are kept for the next one if its request and its reply have at most this many bytes.
+const KEPT_BYTES_MAX: usize = 64 << 10;
 /// One run logs at most this many lines, each of at most this many bytes.
 const LOG_LINES_MAX: u32 = 100;
 const LOG_LINE_BYTES_MAX: usize = 1024;
@@ -64,50 +66,77 @@ fn boolean(lua: &Lua<'_>, value: bool) -> Done<Return> {
     Ok(Return::Values(1))
 }
 
-/// The command that the arguments spell.
-fn request(lua: &mut Lua<'_>) -> Done<OwnedRequest> {
-    let count = lua.top();
+/// Fills `request` with the command that the arguments spell, and pops them.
+fn take_request(lua: &mut Lua<'_>, request: &mut OwnedRequest) -> Done {
+    let (count, mut bytes) = (lua.top(), 0);
     if count == 0 {
         return Err(Error::reply("Please specify at least one argument for this redis lib call"));
     }
-    let (mut bytes, mut ends) = (Vec::with_capacity(128), smallvec::SmallVec::<usize, 16>::new());
+    request.clear();
     for index in 1..count + 1 {
-        match lua.type_of(index) {
-            Type::Number => put_double(lua.number(index).unwrap_or_default(), &mut bytes),
-            Type::String => match lua.bytes(index).unwrap_or_default() {
-                text if text.len() <= BULK_BYTES_MAX && bytes.len() + text.len() <= REQUEST_BYTES_MAX => {
-                    bytes.extend_from_slice(text);
-                }
-                _ => lua.halt(Halt::Request)?,
-            },
-            _ => return Err(Error::reply("Lua redis lib command arguments must be strings or integers")),
+        let number;
+        let text = match lua.string(index) {
+            Some(text) => text,
+            None if lua.type_of(index) == Type::Number => {
+                number = DoubleText::of(lua.number(index).unwrap_or_default());
+                number.bytes()
+            }
+            None => return Err(Error::reply("Lua redis lib command arguments must be strings or integers")),
+        };
+        bytes += text.len();
+        if text.len() > BULK_BYTES_MAX || bytes > REQUEST_BYTES_MAX {
+            return lua.halt(Halt::Request);
         }
-        ends.push(bytes.len());
+        request.push(text);
     }
     lua.truncate(0);
-    lua.charge(CALL_STEPS + ends.len())?;
-    lua.charge_bytes(bytes.len())?;
-    Ok(OwnedRequest::from_parts(bytes, &ends))
+    lua.charge(CALL_STEPS + count as usize)?;
+    lua.charge_bytes(bytes)
+}
+
+/// Lends the buffers for a request and its reply. No Lua code runs meanwhile, so no other command needs them.
+#[inline(always)]
+fn with_buffers(
+    lua: &mut Lua<'_>,
+    work: impl FnOnce(&mut Lua<'_>, &mut OwnedRequest, &mut Vec<u8>) -> Done<Return>,
+) -> Done<Return> {
+    let buffers = &mut *lua.context().buffers.borrow_mut();
+    let result = work(lua, &mut buffers.0, &mut buffers.1);
+    if buffers.0.bytes() + buffers.1.len() > KEPT_BYTES_MAX {
+        *buffers = Default::default();
+    }
+    buffers.1.clear();
+    result
 }
 
 fn call(lua: &mut Lua<'_>, raises: bool) -> Done<Return> {
-    let reply = match request(lua) {
-        Err(Error::Reply(text)) if !raises => {
-            lua.push_error_reply(&text);
-            return Ok(Return::Values(1));
+    with_buffers(lua, |lua, request, reply| {
+        match take_request(lua, request) {
+            Err(Error::Reply(text)) if !raises => {
+                lua.push_error_reply(&text);
+                return Ok(Return::Values(1));
+            }
+            taken => taken?,
         }
-        request => {
-            let (protocol, is_used) = (lua.context().protocol.get(), lua.are_results_used());
-            lua.ask(Ask::Call { request: request?, protocol, is_used })?
+        let (protocol, is_used) = (lua.context().protocol.get(), lua.are_results_used());
+        let called = Called { request: request.as_request(), protocol, is_used };
+        lua.with_host(|host, fiber| host.call(fiber, called, reply))?;
+        if is_used || reply.starts_with(b"-") {
+            return answer(lua, reply, raises);
         }
-    };
-    answer(lua, &reply, raises)
+        lua.charge_bytes(reply.len()).map(|()| Return::Values(0))
+    })
 }
 
 fn may_call(lua: &mut Lua<'_>) -> Done<Return> {
-    let request = request(lua)?;
-    let reply = lua.ask(Ask::MayCall(request))?;
-    answer(lua, &reply, true)
+    with_buffers(lua, |lua, request, reply| {
+        take_request(lua, request)?;
+        lua.with_host(|host, _| {
+            reply.extend_from_slice(host.may_call(request.as_request()));
+            Ok(())
+        })?;
+        answer(lua, reply, true)
+    })
 }
 
 fn answer(lua: &mut Lua<'_>, reply: &[u8], raises: bool) -> Done<Return> {

@@ -144,7 +144,7 @@ impl Core {
             growth_refusal: self.growth_refusal(),
             seed: self.random.u64(..),
         };
-        let step = BlockCommand::Script { ask, request: request.into(), database: selected };
+        let step = BlockCommand::Script { ask, request, database: selected };
         self.coordinator.submit(
             pinion_script::job(
                 &self.scripts,

@@ -18,7 +18,7 @@ const TRANSFER: &str = "
 /// The digest of `return 1`.
 const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
-fn start_alone(default: u64, cores: u16) -> Cluster {
+pub(super) fn start_alone(default: u64, cores: u16) -> Cluster {
     let mut cluster = Cluster::start(vec![roomy(cores, 4, seed(default))]);
     assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
     cluster.run_until(1_000, |_| false);
@@ -40,7 +40,7 @@ fn lines(cluster: &mut Cluster, client: ClusterClient, count: usize) -> String {
     replies
 }
 
-fn ask(cluster: &mut Cluster, client: ClusterClient, args: &[&str]) -> String {
+pub(super) fn ask(cluster: &mut Cluster, client: ClusterClient, args: &[&str]) -> String {
     send(cluster, client, args);
     lines(cluster, client, 1)
 }

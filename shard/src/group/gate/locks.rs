@@ -313,7 +313,7 @@ impl Group {
     pub(in crate::group) fn submit_record(&mut self, batch: BatchBuf, now: Mono, out: &mut dyn Replies) {
         let split = Batch::split(batch.as_bytes()).ok().map(|(batch, _)| batch);
         let split = split.filter(|batch| batch.header.kind == Kind::Operations && batch.header.count == 1);
-        let record = split.and_then(|batch| batch.operations().next()?.ok()?.transaction_message());
+        let record = split.and_then(|batch| Decoded::open(batch.archives().next()?));
         let verdict = match record {
             Some(Decoded::Prepare(Prepare { id, time_ms, .. })) => {
                 self.log_locks(id, time_ms, planted::is("late-prepare-accepted"))

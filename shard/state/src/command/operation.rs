@@ -181,20 +181,17 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub fn writes(&self) -> bool {
         match self.split() {
-            (Exec::OPCODE, mut input) => {
-                Exec::take(&mut input).expect(CHECKED).steps.iter().any(|(_, step)| step.writes())
-            }
+            (Exec::OPCODE, input) => Exec::of_checked(input).each_step().any(|(_, step)| step.writes()),
             (opcode, _) => Step::writes(opcode),
         }
     }
 
     /// Passes the name and the arguments of the operation to `each`.
     pub fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
-        let visited = match self.split() {
-            (Exec::OPCODE, mut input) => Exec::take(&mut input).map(|exec| exec.visit(each)),
-            (opcode, mut input) => Step::visit(opcode, &mut input, each),
-        };
-        visited.expect(CHECKED);
+        match self.split() {
+            (Exec::OPCODE, input) => Exec::of_checked(input).visit(each),
+            (opcode, mut input) => Step::visit(opcode, &mut input, each).expect(CHECKED),
+        }
     }
 
     /// Whether it copies elements from one key to another. A session can do that for any number of them.
@@ -365,7 +362,7 @@ impl<'a> Program<'a> {
         match self {
             Self::Operation(operation) | Self::Read(Read::Operation { operation }) => match operation.split()
             {
-                (Exec::OPCODE, mut input) => Exec::take(&mut input).expect(CHECKED).run(tx).await,
+                (Exec::OPCODE, input) => Exec::of_checked(input).run(tx).await,
                 _ => Step::run(operation, only_key, tx).await,
             },
             Self::Command(command) => keyspace::write(tx, keyspace::Write { command }).await,

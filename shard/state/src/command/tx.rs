@@ -39,6 +39,7 @@ mod reservation;
 mod row_map;
 mod rows;
 mod scope;
+mod single_row;
 mod sorter;
 mod spill;
 mod stack;
@@ -567,9 +568,13 @@ impl Tx {
     }
 
     fn write(&mut self, row: &[u8], cell: Option<Vec<u8>>) -> Done {
+        self.write_hashed(row, Tree::hash(row), cell)
+    }
+
+    #[inline]
+    fn write_hashed(&mut self, row: &[u8], hash: u64, cell: Option<Vec<u8>>) -> Done {
         let row_bytes = self.limits.row_overhead_bytes + row.len();
         let bytes = row_bytes + cell.as_ref().map_or(0, Vec::len);
-        let hash = Tree::hash(row);
         if let Source::Memory(tree) = &self.source {
             tree.prefetch_slot(hash);
         }

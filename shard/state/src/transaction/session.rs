@@ -9,16 +9,17 @@
 mod scan;
 
 use std::cell::Cell;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 
 use pinion_io::Mono;
 use pinion_lsm::Timestamp;
 
-use crate::command::execute::Env;
+use crate::command::execute::{Env, Footprint as Touched};
 use crate::command::tx::{Context, GroupKeys, Interrupt, JobStart, Pool, Remote, Stop, Tx};
 use crate::limits::{FETCH_AHEAD_STEPS, SESSION_BYTES_MAX};
 use crate::operation::transaction::{AwaitLocks, Grant, Release};
-use crate::operation::{Operation, Sequence};
+use crate::operation::{Operation, Program, Sequence};
 use crate::transaction::commit::Ballot;
 use crate::transaction::{Abort, Footprint, Link, TransactionId};
 use crate::{BoxFuture, Key, Keyspace, REDIS_KEYSPACE, ReplyError};
@@ -46,6 +47,9 @@ pub struct Terms {
     /// Its locks end if a participant hears nothing for this many milliseconds.
     pub lease_ms: u64,
 }
+
+/// Waits for a step of a session, and returns its result.
+pub type BlockOn<'a> = &'a dyn Fn(Pin<&mut dyn Future<Output = Result<(), Abort>>>) -> Result<(), Abort>;
 
 /// The locks, reads and writes of one attempt at a transaction. Dropping it releases the locks.
 pub struct Session {
@@ -153,6 +157,9 @@ impl Session {
             };
             let reservation = (!terms.is_alone).then(|| Pool::new(0).reserve(SESSION_BYTES_MAX));
             let mut tx = Tx::over_remote(context, remote, reservation);
+            if !terms.is_shared {
+                tx.expect_keys(declared.named_keys_max());
+            }
             tx.inherit_rows();
             Ok(Self {
                 tx,
@@ -213,11 +220,11 @@ impl Session {
 
     /// Ends a job, and undoes its writes unless it `succeeded`. Returns the keys that it has asked for
     /// because they were not locked.
-    pub fn end_job(&mut self, succeeded: bool) -> Footprint {
+    pub fn end_job(&mut self, succeeded: bool) -> Option<Box<Footprint>> {
         if !succeeded {
             self.tx.roll_back_job(self.job_start);
         }
-        std::mem::take(&mut self.remote().touched)
+        self.remote().touched.take()
     }
 
     /// Runs an operation of the current job, and locks its keys if necessary. Returns its reply as
@@ -231,33 +238,85 @@ impl Session {
         keyspace: Keyspace,
         operation: Operation<'a>,
     ) -> BoxFuture<'a, Result<Vec<u8>, Abort>> {
+        self.run_boxed(keyspace, operation, false)
+    }
+
+    fn run_boxed<'a>(
+        &'a mut self,
+        keyspace: Keyspace,
+        operation: Operation<'a>,
+        is_declared: bool,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Abort>> {
         Box::pin(async move {
-            if self.is_shared && operation.writes() {
-                return Err(Abort::Refused(ReplyError::ReadOnly));
-            }
-            let only_key = operation.first_key().and_then(|(key, is_only)| is_only.then_some(key));
-            if !only_key.is_some_and(|key| self.remote().covers(key.position())) {
-                let (missing, flushes) = self.remote().missing_keys(keyspace, operation);
-                if flushes && !self.may_flush {
-                    return Err(Abort::Flushes);
-                }
-                if !missing.is_empty() {
-                    self.remote().lock_missing(missing).await?;
-                }
-            }
-            self.tx.run_in_job(keyspace, operation, only_key.as_ref()).await.map_err(abort_of)
+            self.execute(keyspace, Program::Operation(operation), is_declared).await?;
+            Ok(std::mem::take(self.tx.job_reply()))
         })
     }
 
-    /// Like [`Session::run`], for the only operation of a job. If the session has no other job, it may build a
-    /// collection of any size.
+    /// Like [`Session::run`], for a caller that can block. It allocates no future, takes commands that
+    /// are not encoded, and lends the reply.
+    ///
+    /// # Errors
+    /// Why the job must end at once.
+    #[inline(never)]
+    pub fn run_blocking(
+        &mut self,
+        keyspace: Keyspace,
+        program: &Program<'_>,
+        block_on: BlockOn<'_>,
+    ) -> Result<&[u8], Abort> {
+        let may_run_at_once = !self.is_shared && !matches!(program, Program::Operation(_));
+        match may_run_at_once.then(|| self.tx.run_at_once(keyspace, program)).flatten() {
+            Some(done) => done.map_err(abort_of)?,
+            None => block_on(pin!(self.execute(keyspace, *program, false)))?,
+        }
+        Ok(self.tx.job_reply())
+    }
+
+    async fn execute(
+        &mut self,
+        keyspace: Keyspace,
+        program: Program<'_>,
+        is_declared: bool,
+    ) -> Result<(), Abort> {
+        let (writes, only_key) = match &program {
+            Program::Operation(operation) => (
+                self.is_shared && operation.writes(),
+                operation.first_key().and_then(|(key, is_only)| is_only.then_some(key)),
+            ),
+            Program::Command(command) => match command.footprint() {
+                Touched::One { key, .. } => (true, Some(key)),
+                _ => (true, None),
+            },
+            Program::Read(read) => (false, read.single_key()),
+            Program::Reap(_) => (true, None),
+        };
+        if self.is_shared && writes {
+            return Err(Abort::Refused(ReplyError::ReadOnly));
+        }
+        if is_declared {
+            debug_assert!(self.remote().missing_keys(keyspace, program).0.is_empty());
+        } else if !only_key.is_some_and(|key| self.remote().covers(key.position())) {
+            let (missing, flushes) = self.remote().missing_keys(keyspace, program);
+            if flushes && !self.may_flush {
+                return Err(Abort::Flushes);
+            }
+            if !missing.is_empty() {
+                Box::pin(self.remote().lock_missing(missing)).await?;
+            }
+        }
+        self.tx.run_in_job(keyspace, program, only_key.as_ref()).await.map_err(abort_of)
+    }
+
+    /// Like [`Session::run`], for the only operation of a job that has declared all its keys. If the session has
+    /// no other job, it may build a collection of any size.
     pub fn run_only<'a>(
         &'a mut self,
         keyspace: Keyspace,
         operation: Operation<'a>,
     ) -> BoxFuture<'a, Result<Vec<u8>, Abort>> {
         if !operation.can_run_in_steps() {
-            return self.run(keyspace, operation);
+            return self.run_boxed(keyspace, operation, true);
         }
         self.remote().has_spilled = self.is_alone().then(|| self.is_appended.clone());
         Box::pin(async move {
@@ -346,7 +405,7 @@ impl Session {
                 return Ok(());
             }
             // Nothing is logged. Each leader confirms under its lease that the locks have held until now.
-            let time_ms = if self.remote().awaits_proposed { time_ms } else { 0 };
+            let time_ms = if self.remote().awaits_proposed() { time_ms } else { 0 };
             let (mut lookups, mut answers) = (self.tx.lookup_counts(), Vec::new());
             for group in link.end(&id) {
                 let [misses, hits] = std::mem::take(&mut lookups);

@@ -1,10 +1,9 @@
 //! Delivers the replies of scripts outside MULTI.
 
 use pinion_command::CommandId;
-use pinion_command::transaction::ReplyPlan;
+use pinion_command::transaction::{Frame, ReplyPlan};
 use pinion_runtime::ConnId;
 use pinion_state::Reply;
-use pinion_state::part::{Part, parts};
 
 use super::{ReplyRouter, SequenceNumber, Waiter};
 use crate::connection::gathering::{Gathering, Shape};
@@ -18,10 +17,7 @@ impl ReplyRouter {
         flight: u32,
         value: &[u8],
     ) {
-        let mut parts = parts(value);
-        if let (Some(Part::Array(1)), Some(Part::Array(1)), Some(Part::Bulk(encoded))) =
-            (parts.next(), parts.next(), parts.next())
-        {
+        if let Some(encoded) = Frame::only_reply(value) {
             self.is_script_reply = true;
             self.fill(conn, place, command, flight, encoded.len(), |encoder| encoder.raw(encoded));
             self.is_script_reply = false;

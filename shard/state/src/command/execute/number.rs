@@ -1,7 +1,5 @@
 //! Numbers in strings.
 
-use std::io::Write as _;
-
 use super::{Done, Write, as_string};
 use crate::encoding::row::Row;
 use crate::{Reply, ReplyError};
@@ -11,7 +9,7 @@ pub(super) fn incr_by<'r>(row: Option<Row<'r>>, cell: &mut Vec<u8>, delta: i64) 
     let value = parse_int(old.value).ok_or(ReplyError::NotAnInteger)?;
     let sum = value.checked_add(delta).ok_or(ReplyError::Overflow)?;
     old.encode_head(cell);
-    write!(cell, "{sum}").expect("writing to memory does not fail");
+    cell.extend_from_slice(itoa::Buffer::new().format(sum).as_bytes());
     Ok((Write::Put, Reply::Int(sum)))
 }
 

@@ -300,8 +300,8 @@ impl<'a, T: Argument<'a>> Sequence<'a, T> {
         Self { count, items, item: PhantomData }
     }
 
-    pub(crate) const fn encoded_bytes(&self) -> usize {
-        self.items.len()
+    pub(crate) const fn encoded(&self) -> &'a [u8] {
+        self.items
     }
 
     /// The number of items.

@@ -3,7 +3,8 @@
 use pinion_io::planted;
 use pinion_lsm::Timestamp;
 
-use super::{Argument, Encode, Operation, Piece, Sequence, Step};
+use super::keyspace::{Query, Write};
+use super::{Argument, CHECKED, Encode, Operation, Piece, Program, Sequence, Step};
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
 use crate::limits::FETCH_AHEAD_STEPS;
@@ -68,6 +69,15 @@ impl Operation<'_> {
     }
 }
 
+/// The string or keyspace command that an operation wraps.
+fn string_command(operation: Operation<'_>) -> Option<Program<'_>> {
+    match operation.split() {
+        (Write::OPCODE, mut input) => Argument::take(&mut input).ok().map(Program::Command),
+        (Query::OPCODE, mut input) => Argument::take(&mut input).ok().map(Program::Read),
+        _ => None,
+    }
+}
+
 impl Encode for Exec<'_> {
     fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&Self::OPCODE);
@@ -82,9 +92,31 @@ impl<'a> Exec<'a> {
         Argument::take(input).map(|(watches, steps)| Self { watches, steps })
     }
 
+    /// Decodes the arguments of a checked block, without checking its steps again.
+    pub(super) fn of_checked(mut input: &'a [u8]) -> Self {
+        let watches = Argument::take(&mut input).expect(CHECKED);
+        let (count, steps) = input.split_first_chunk().expect(CHECKED);
+        Self { watches, steps: Sequence::of_encoded(u32::from_le_bytes(*count), steps) }
+    }
+
+    /// The steps. It finds the end of a string command by its length, because decoding it hashes its keys.
+    pub(super) fn each_step(&self) -> impl Iterator<Item = (Keyspace, Operation<'a>)> + use<'a> {
+        let mut rest = self.steps.encoded();
+        (0..self.steps.count()).map(move |_| {
+            let (keyspace, step) = (Keyspace::take(&mut rest).expect(CHECKED), rest);
+            let Some((&(Write::OPCODE | Query::OPCODE), arguments)) = step.split_first_chunk() else {
+                return (keyspace, Operation::take(&mut rest).expect(CHECKED));
+            };
+            rest = arguments;
+            <&[u8]>::skip(&mut rest).expect(CHECKED);
+            (keyspace, Operation(&step[..step.len() - rest.len()]))
+        })
+    }
+
     pub(super) fn visit(&self, each: &mut dyn FnMut(Piece<'a>)) {
         each(Piece::Name("Exec"));
-        (self.watches, self.steps).visit(each);
+        self.watches.visit(each);
+        self.each_step().for_each(|step| step.visit(each));
     }
 
     pub(super) async fn run(self, tx: &mut Tx) -> Done {
@@ -94,15 +126,19 @@ impl<'a> Exec<'a> {
             }
         }
         tx.reply(Part::Array(self.steps.count()))?;
-        let mut unfetched = tx.has_unfetched_keys().then(|| self.steps.iter());
-        for (index, (keyspace, operation)) in self.steps.iter().enumerate() {
+        let mut unfetched = tx.has_unfetched_keys().then(|| self.each_step());
+        for (index, (keyspace, operation)) in self.each_step().enumerate() {
             if let Some(unfetched) = unfetched.as_mut().filter(|_| index.is_multiple_of(FETCH_AHEAD_STEPS)) {
                 Box::pin(tx.fetch_steps(&mut unfetched.take(FETCH_AHEAD_STEPS))).await?;
             }
             tx.pace().await?;
             tx.select(keyspace);
             let savepoint = tx.savepoint();
-            let result = Step::run(operation, None, tx).await;
+            let done = tx.is_session().then(|| tx.run_single_row(&string_command(operation)?)).flatten();
+            let result = match done {
+                Some(done) => done,
+                None => Step::run(operation, None, tx).await,
+            };
             tx.conclude(&savepoint, result)?;
         }
         Ok(())

@@ -5,7 +5,7 @@
 
 use pinion_lsm::Timestamp;
 
-use super::{Argument, Operation, Piece, Sequence, take_array};
+use super::{Argument, Operation, Piece, Sequence};
 use crate::command::tx::effects::Effects;
 use crate::command::tx::{Done, Tx};
 use crate::encoding::key::{Keyspace, PREFIX_BYTES};
@@ -125,8 +125,16 @@ impl<'a> Operation<'a> {
     }
 
     pub fn transaction_message(&self) -> Option<Decoded<'a>> {
-        let ([FAMILY, number], mut rest) = self.0.split_first_chunk()? else { return None };
-        Decoded::take(*number, &mut rest).ok()
+        Decoded::open(self.0)
+    }
+}
+
+impl<'a> Decoded<'a> {
+    /// Checks and decodes an encoded operation in one pass. `None` unless it is exactly one such message.
+    #[must_use]
+    pub fn open(bytes: &'a [u8]) -> Option<Self> {
+        let ([FAMILY, number], mut rest) = bytes.split_first_chunk()? else { return None };
+        Self::take(*number, &mut rest).ok().filter(|_| rest.is_empty())
     }
 }
 
@@ -171,9 +179,9 @@ impl<'a> Argument<'a> for RowName<'a> {
 
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
         let row = <&[u8]>::take(input)?;
-        let [kind, database, ..] = take_array::<PREFIX_BYTES>(&mut { row })?;
-        let keyspace = Keyspace::of_database(database);
-        let is_known = [keyspace.kind, keyspace.elements().kind].contains(&kind);
+        let &[kind, database, ..] = row.first_chunk::<PREFIX_BYTES>().ok_or(Malformed)?;
+        let is_known =
+            Keyspace { kind, id: database }.elements() == Keyspace::of_database(database).elements();
         if is_known { Ok(Self(row)) } else { Err(Malformed) }
     }
 

@@ -30,7 +30,7 @@ impl Tx {
                 if self.context.notifies_expiry && !is_element(row) {
                     self.remote_mut().inherited_keys.push((row.to_vec(), cell.map(<[u8]>::to_vec)));
                 }
-                self.remote_mut().awaits_proposed = true;
+                self.remote_mut().has_inherited = true;
             }
         }
     }

@@ -10,8 +10,9 @@ use pinion_lsm::{OwnedCell, Timestamp};
 use pinion_wal::GroupId;
 
 use super::{Class, Done, Event, Link, Locks, Source, Tx};
-use crate::encoding::key::is_element;
+use crate::encoding::key::{PREFIX_BYTES, SUFFIX_BYTES, is_element};
 use crate::encoding::row::RowError;
+use crate::limits::TX_PACE_ROW_BYTES;
 use crate::operation::transaction::RowName;
 use crate::operation::{Argument, Piece, Sequence};
 use crate::replicated::records::{TransactionId, Update};
@@ -19,6 +20,9 @@ use crate::{Key, Malformed, ReplyError, RowKind, SYSTEM_KEYSPACE, decode_row};
 
 /// The size of a chunk of prepared effects. Only the last chunk is shorter.
 const CHUNK_BYTES: usize = 1 << 20;
+
+/// A share begins with room for at most this many bytes of rows.
+const RESERVED_BYTES_MAX: usize = 32 << 10;
 
 /// In a session, this stands for the timestamp of its own swaps.
 const UNCOMMITTED: Timestamp = Timestamp::MAX;
@@ -92,6 +96,7 @@ impl PackedRows {
         self.bytes.capacity() == 0
     }
 
+    #[inline]
     fn push(&mut self, row: &[u8], cell: Option<&[u8]>) {
         (row, cell).put(&mut self.bytes);
         self.count += 1;
@@ -136,6 +141,21 @@ impl Share {
     pub(super) fn push(&mut self, row: &[u8], cell: Option<&[u8]>) {
         self.bytes += row.len() + cell.map_or(0, <[u8]>::len);
         self.rows.push(row, cell);
+    }
+
+    /// Adds a row, and also its key if it is a metadata row.
+    fn push_with_key(&mut self, row: &[u8], cell: Option<&[u8]>) {
+        self.push(row, cell);
+        if is_element(row) {
+            return;
+        }
+        let (escaped, mut unescaped) = (&row[PREFIX_BYTES..row.len() - SUFFIX_BYTES], Vec::new());
+        let is_plain = !crate::slot::holds(escaped, 0);
+        if is_plain || decode_row(row, &mut unescaped).is_some() {
+            let key = if is_plain { escaped } else { &unescaped };
+            key.put(&mut self.keys);
+            self.key_count += 1;
+        }
     }
 
     /// The size of its rows.
@@ -190,19 +210,28 @@ impl Tx {
         for (number, id, _) in swapped {
             locked.groups.keys().for_each(|&group| shares.entry(group).or_default().swaps.push((number, id)));
         }
-        let (mut keys, mut key) = (0, Vec::new());
-        while let Some((row, cell)) = self.overlay.pop() {
+        let usual_bytes = (self.written_bytes / locked.groups.len().max(1)).min(RESERVED_BYTES_MAX);
+        // It returns whether to offer a pause.
+        let mut add = |row: &[u8], cell: Option<Vec<u8>>| {
             let share = shares.entry(link.group_of(super::remote::position(row).slot())).or_default();
-            key.clear();
-            if !is_element(row) && decode_row(row, &mut key).is_some() {
-                key.as_slice().put(&mut share.keys);
-                (share.key_count, keys) = (share.key_count + 1, keys + 1);
+            if share.rows.is_empty() {
+                share.rows.bytes.reserve(usual_bytes);
+                share.keys.reserve(usual_bytes / 4);
             }
-            share.push(row, cell.as_deref());
-            if share.rows.count.is_multiple_of(64) {
+            share.push_with_key(row, cell.as_deref());
+            share.rows.count.is_multiple_of(64)
+        };
+        for (row, cell) in self.overlay.drain_unsorted() {
+            if add(row, cell) {
                 link.pace().await;
             }
         }
+        while let Some((row, cell)) = self.overlay.pop() {
+            if add(row, cell) {
+                link.pace().await;
+            }
+        }
+        let keys: u64 = shares.values().map(|share| u64::from(share.key_count)).sum();
         for event in self.events.drain(..) {
             let share = shares.get_mut(&link.group_of(Key::new(&event.key).slot()));
             share.into_iter().zip([event]).for_each(|(share, event)| share.events.push(event));
@@ -247,9 +276,14 @@ impl Tx {
             .for_each(|(number, old)| self.context.databases.set(number, before.id_of(old), at));
         self.has_swapped = effects.swaps.count() > 0;
         effects.flushes.iter().for_each(|database| self.overlay.flush(database.map(|old| before.id_of(old))));
-        self.overlay.effects.bytes.reserve(effects.rows.encoded_bytes());
+        self.overlay.effects.bytes.reserve(effects.rows.encoded().len());
         for (RowName(row), cell) in effects.rows.iter() {
-            self.pace_bytes(cell.map_or(0, <[u8]>::len)).await?;
+            // This is `pace_bytes`, without its futures.
+            for _ in 0..=cell.map_or(0, <[u8]>::len) / TX_PACE_ROW_BYTES {
+                if self.count_row()? {
+                    self.context.spawner.pace().await;
+                }
+            }
             self.overlay.effects.push(&before.stored_row(row), cell);
             self.count_write(self.limits.row_overhead_bytes + row.len() + cell.map_or(0, <[u8]>::len), 0)?;
         }
@@ -267,7 +301,7 @@ impl Tx {
         if effects.flushes.count() + effects.swaps.count() + effects.rows.count() == 0 {
             return Ok(());
         }
-        let mut encoded = Vec::with_capacity(effects.rows.encoded_bytes() + 64);
+        let mut encoded = Vec::with_capacity(effects.rows.encoded().len() + 64);
         effects.put(&mut encoded);
         self.select(SYSTEM_KEYSPACE);
         for number in 0..=encoded.len() / CHUNK_BYTES {
@@ -300,5 +334,22 @@ impl Tx {
                 .await?;
         }
         Ok(!encoded.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::REDIS_KEYSPACE;
+
+    #[test]
+    fn a_share_lists_the_keys_of_its_metadata_rows() {
+        let (names, mut share) = ([&b"plain"[..], b"", b"\0", b"a longer key\0\x01"], Share::default());
+        for name in names {
+            let row = Key::new(name).row(REDIS_KEYSPACE, RowKind::Metadata);
+            share.push_with_key(&row, None);
+            share.push_with_key(&row.element(Timestamp(1), b"field"), None);
+        }
+        share.with_arguments(|keys, _| assert_eq!(Vec::from_iter(keys.iter().map(|key| key.bytes())), names));
     }
 }

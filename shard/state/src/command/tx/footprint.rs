@@ -4,32 +4,36 @@
 //! database, with all its elements. Two keys with one position only conflict needlessly.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
+use std::collections::hash_map::Entry;
 
 use pinion_wal::GroupId;
+use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 
 use super::Link;
 use crate::command::execute::Footprint as Touched;
 use crate::encoding::key::{PREFIX_BYTES, SUFFIX_BYTES};
 use crate::limits::LOCKED_KEYS_MAX;
 use crate::membership::members::Level;
-use crate::operation::{Operation, Piece};
+use crate::operation::{Argument as _, Operation, Piece, Program};
 use crate::{Command, Key, Keyspace, RowKind, ScanPosition};
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Named {
     group: GroupId,
     position: u64,
-    /// Its metadata row in [`Footprint::rows`]. It is empty unless the row is worth fetching ahead.
-    row: Range<u32>,
+    /// The start and the length of its metadata row in [`Footprint::rows`]. That is empty unless it is worth
+    /// fetching ahead.
+    row: (u32, u32),
 }
 
 /// A set of keys. Beyond a limit, it holds all keys of a group instead of many.
 #[derive(Clone, Debug, Default)]
 pub struct Footprint {
     /// Unsorted, and with repetitions: each job has a footprint, but only that of a batch is read.
-    keys: Vec<Named>,
-    rows: Vec<u8>,
+    /// That of a job with few keys needs no allocation.
+    keys: SmallVec<Named, 2>,
+    rows: SmallVec<u8, 96>,
     whole_groups: BTreeSet<GroupId>,
     /// The number of keys after the last compaction.
     compacted: usize,
@@ -50,18 +54,24 @@ pub(crate) struct GroupKeys<'a> {
     pub rows: Vec<&'a [u8]>,
 }
 
-/// Passes each key of an operation to `each`, and whether it will probably be read. Returns whether the
-/// operation flushes or swaps databases.
-pub(super) fn for_each_key<'a>(operation: Operation<'a>, mut each: impl FnMut(Key<'a>, bool)) -> bool {
+/// Passes each key of a program to `each`, and whether it will probably be read. Returns whether the
+/// program flushes or swaps databases.
+pub(super) fn for_each_key<'a>(program: Program<'a>, mut each: impl FnMut(Key<'a>, bool)) -> bool {
     let (mut reads, mut flushes) = (true, false);
-    operation.visit(&mut |piece| match piece {
+    let visit = &mut |piece| match piece {
         Piece::Key(key) => each(key, reads),
         Piece::Command(Command::FlushAll) | Piece::AllKeys => flushes = true,
         Piece::Command(Command::MSet { only_new: false, .. }) => reads = false,
         Piece::Command(command) => reads = !matches!(command.footprint(), Touched::One { reads: false, .. }),
         Piece::Name(_) => reads = true,
         _ => {}
-    });
+    };
+    match program {
+        Program::Operation(operation) => operation.visit(visit),
+        Program::Command(command) => command.visit(visit),
+        Program::Read(read) => read.visit(visit),
+        Program::Reap(keys) => keys.keys().map(Piece::Key).for_each(visit),
+    }
     flushes
 }
 
@@ -70,6 +80,11 @@ impl Footprint {
         if !self.whole_groups.contains(&group) {
             self.push(group, position, row);
         }
+        self.compact_if_due();
+    }
+
+    #[inline]
+    fn compact_if_due(&mut self) {
         if self.keys.len() > 2 * self.compacted + LOCKED_KEYS_MAX {
             *self = self.compact();
         }
@@ -77,53 +92,61 @@ impl Footprint {
 
     fn push(&mut self, group: GroupId, position: u64, row: &[u8]) {
         let start = self.rows.len() as u32;
-        self.rows.extend_from_slice(row);
-        self.keys.push(Named { group, position, row: start..self.rows.len() as u32 });
+        self.rows.extend_from_slice_copy(row);
+        self.keys.push(Named { group, position, row: (start, row.len() as u32) });
     }
 
     fn row(&self, key: &Named) -> &[u8] {
-        &self.rows[key.row.start as usize..key.row.end as usize]
+        &self.rows[key.row.0 as usize..][..key.row.1 as usize]
     }
 
-    /// Its distinct keys in order, and its whole groups. Those include the groups with too many keys.
-    fn distinct(&self) -> (Vec<Named>, BTreeSet<GroupId>) {
-        let (mut keys, mut whole_groups) = (self.keys.clone(), self.whole_groups.clone());
-        keys.sort_unstable_by_key(|key| (key.group, key.position));
-        keys.dedup_by(|later, kept| {
-            let is_same = later.position == kept.position;
-            if is_same && kept.row.is_empty() {
-                kept.row = later.row.clone();
+    /// The distinct keys of each group, in the ascending order of the groups. `None` stands for a whole group,
+    /// or one with too many keys.
+    fn distinct(&self) -> Vec<(GroupId, Option<Vec<Named>>)> {
+        let mut groups = Vec::from_iter(self.whole_groups.iter().map(|&group| (group, None::<Vec<Named>>)));
+        // The index of each position among the keys of its group.
+        let mut indexes = FxHashMap::with_capacity_and_hasher(self.keys.len(), Default::default());
+        for &key in &self.keys {
+            let at = groups.binary_search_by_key(&key.group, |(group, _)| *group).unwrap_or_else(|at| {
+                groups.insert(at, (key.group, Some(Vec::new())));
+                at
+            });
+            let Some(keys) = &mut groups[at].1 else { continue };
+            match indexes.entry(key.position) {
+                Entry::Vacant(_) if keys.len() == LOCKED_KEYS_MAX => groups[at].1 = None,
+                Entry::Vacant(index) => {
+                    index.insert(keys.len());
+                    keys.push(key);
+                }
+                Entry::Occupied(index) if key.row.1 > 0 && keys[*index.get()].row.1 == 0 => {
+                    keys[*index.get()] = key
+                }
+                Entry::Occupied(_) => {}
             }
-            is_same
-        });
-        let crowded = keys.chunk_by(|a, b| a.group == b.group).filter(|keys| keys.len() > LOCKED_KEYS_MAX);
-        whole_groups.extend(crowded.map(|keys| keys[0].group));
-        keys.retain(|key| !whole_groups.contains(&key.group));
-        (keys, whole_groups)
+        }
+        groups
     }
 
     #[cold]
     fn compact(&self) -> Self {
-        let (keys, whole_groups) = self.distinct();
-        let mut compact =
-            Self { whole_groups, compacted: keys.len(), flushes: self.flushes, ..Self::default() };
-        keys.iter().for_each(|key| compact.push(key.group, key.position, self.row(key)));
-        compact
+        let mut compact = Self { flushes: self.flushes, ..Self::default() };
+        for (group, keys) in self.distinct() {
+            match keys {
+                Some(keys) => keys.iter().for_each(|key| compact.push(group, key.position, self.row(key))),
+                None => compact.add_group(group),
+            }
+        }
+        Self { compacted: compact.keys.len(), ..compact }
     }
 
     /// Its keys, in the ascending order of their groups.
     pub(crate) fn by_group(&self) -> Vec<GroupKeys<'_>> {
-        let (keys, whole_groups) = self.distinct();
-        let mut all = Vec::from_iter(keys.chunk_by(|a, b| a.group == b.group).map(|keys| GroupKeys {
-            group: keys[0].group,
-            positions: Some(keys.iter().map(|key| key.position).collect()),
-            rows: keys.iter().map(|key| self.row(key)).filter(|row| !row.is_empty()).collect(),
-        }));
-        for group in whole_groups {
-            let at = all.partition_point(|other| other.group < group);
-            all.insert(at, GroupKeys { group, positions: None, rows: Vec::new() });
-        }
-        all
+        Vec::from_iter(self.distinct().into_iter().map(|(group, keys)| {
+            let positions = keys.as_ref().map(|keys| keys.iter().map(|key| key.position).collect());
+            let mut rows = Vec::from_iter(keys.unwrap_or_default().iter().map(|key| self.row(key)));
+            rows.retain(|row| !row.is_empty());
+            GroupKeys { group, positions, rows }
+        }))
     }
 
     /// The group and the position of each key, with repetitions. `None` if it has a whole group.
@@ -138,10 +161,12 @@ impl Footprint {
         keyspace: Keyspace,
         keys: impl ExactSizeIterator<Item = &'k [u8]> + Clone,
     ) {
-        self.keys.reserve(keys.len().min(LOCKED_KEYS_MAX));
-        self.rows.reserve(
-            keys.clone().take(LOCKED_KEYS_MAX).map(|key| PREFIX_BYTES + key.len() + SUFFIX_BYTES).sum(),
-        );
+        if keys.len() > self.keys.capacity() {
+            self.keys.reserve(keys.len().min(LOCKED_KEYS_MAX));
+            self.rows.reserve(
+                keys.clone().take(LOCKED_KEYS_MAX).map(|key| PREFIX_BYTES + key.len() + SUFFIX_BYTES).sum(),
+            );
+        }
         keys.for_each(|key| self.add_key(link, keyspace, Key::new(key)));
     }
 
@@ -157,7 +182,7 @@ impl Footprint {
 
     /// Adds the keys that an operation names. Returns whether the operation flushes or swaps databases.
     pub fn add_operation(&mut self, link: &Link, keyspace: Keyspace, operation: Operation<'_>) -> bool {
-        for_each_key(operation, |key, is_read| self.add(link, keyspace, key, is_read))
+        for_each_key(Program::Operation(operation), |key, is_read| self.add(link, keyspace, key, is_read))
     }
 
     /// Adds all keys of a group.
@@ -174,8 +199,15 @@ impl Footprint {
     /// Adds the keys of another footprint.
     pub fn merge(&mut self, other: &Self) {
         self.flushes |= other.flushes;
-        self.whole_groups.extend(&other.whole_groups);
-        other.keys.iter().for_each(|key| self.insert(key.group, key.position, other.row(key)));
+        if !other.whole_groups.is_empty() {
+            self.whole_groups.extend(&other.whole_groups);
+        }
+        let offset = self.rows.len() as u32;
+        self.rows.extend_from_slice_copy(&other.rows);
+        for &key in &other.keys {
+            self.keys.push(Named { row: (offset + key.row.0, key.row.1), ..key });
+        }
+        self.compact_if_due();
     }
 
     /// Assigns its keys to the groups of `link`, after they were assigned to those of `earlier`.
@@ -211,7 +243,8 @@ impl Footprint {
     /// then [yield](Footprint::let_yield), and call [`await_locks`](crate::transaction::await_locks).
     #[must_use]
     pub fn waits_aside(&self, link: &Link) -> bool {
-        let is_crowded = || self.keys.len() > LOCKED_KEYS_MAX && !self.distinct().1.is_empty();
+        let is_crowded =
+            || self.keys.len() > LOCKED_KEYS_MAX && self.distinct().iter().any(|(_, keys)| keys.is_none());
         (!self.whole_groups.is_empty() || is_crowded()) && link.level() >= Level::RELEASE_0_4
     }
 
@@ -234,7 +267,46 @@ impl Footprint {
 
     /// An upper bound on the number of distinct named keys, in constant time.
     #[must_use]
-    pub const fn named_keys_max(&self) -> usize {
+    pub fn named_keys_max(&self) -> usize {
         self.keys.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn merged_footprints_name_each_key_once() {
+        for seed in 0..40 {
+            let (mut rng, mut batch) = (fastrand::Rng::with_seed(seed), Footprint::default());
+            // Whether each key is read. Some seeds crowd the groups.
+            let mut model = BTreeMap::<GroupId, BTreeMap<u64, bool>>::new();
+            let keys_max = [8, 200, 4 * LOCKED_KEYS_MAX as u64][seed as usize % 3];
+            for _ in 0..keys_max {
+                let mut job = Footprint::default();
+                for _ in 0..rng.u8(..5) {
+                    let (position, is_read) = (rng.u64(..keys_max), rng.bool());
+                    let group = GroupId(position.trailing_zeros().min(2) as _);
+                    job.insert(group, position, &position.to_le_bytes()[..8 * usize::from(is_read)]);
+                    *model.entry(group).or_default().entry(position).or_default() |= is_read;
+                }
+                batch.merge(&job);
+            }
+            let found = batch.by_group();
+            assert!(found.iter().map(|keys| &keys.group).eq(model.keys()), "seed {seed}");
+            for (GroupKeys { mut positions, rows, .. }, keys) in found.into_iter().zip(model.values()) {
+                let is_named = keys.len() <= LOCKED_KEYS_MAX;
+                positions.iter_mut().for_each(|positions| positions.sort_unstable());
+                assert_eq!(positions, is_named.then(|| keys.keys().copied().collect()), "seed {seed}");
+                let mut read =
+                    Vec::from_iter(rows.iter().map(|&row| u64::from_le_bytes(row.try_into().unwrap())));
+                read.sort_unstable();
+                let expected = keys.iter().filter(|(_, is_read)| **is_read && is_named).map(|(key, _)| key);
+                assert!(read.iter().eq(expected), "seed {seed}");
+            }
+        }
     }
 }

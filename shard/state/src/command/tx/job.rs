@@ -9,6 +9,11 @@ use crate::limits::{FETCH_AHEAD_ROWS, TX_PACE_ROWS};
 use crate::operation::{Operation, Program};
 use crate::{Keyspace, ReplyError, RowKind};
 
+/// Most replies fit into this many bytes.
+const REPLY_BYTES_MIN: usize = 64;
+/// The next command reuses a reply buffer of at most this size.
+const KEPT_REPLY_BYTES_MAX: usize = 64 << 10;
+
 /// Why a session cannot go on with a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Abort {
@@ -84,21 +89,48 @@ impl Tx {
         self.removed = Removed { bytes: start.removed_bytes, expired_keys: 0 };
     }
 
-    /// Runs one operation of the current job, and returns its reply.
-    pub async fn run_in_job(
+    #[inline]
+    fn begin_command(&mut self, keyspace: Keyspace) {
+        self.select(keyspace);
+        self.reply.clear();
+        self.value_bytes = 0;
+        if !(REPLY_BYTES_MIN..=KEPT_REPLY_BYTES_MAX).contains(&self.reply.capacity()) {
+            self.reply = Vec::with_capacity(REPLY_BYTES_MIN);
+        }
+    }
+
+    /// Like [`Tx::run_in_job`], if the command has [one row at hand](super::single_row).
+    #[inline]
+    pub fn run_at_once(&mut self, keyspace: Keyspace, program: &Program<'_>) -> Option<Done> {
+        self.begin_command(keyspace);
+        self.overlay.release_savepoint();
+        self.run_single_row(program)
+    }
+
+    /// Makes room in the overlay for the rows of this many keys.
+    pub fn expect_keys(&mut self, keys: usize) {
+        self.overlay.reserve(keys);
+    }
+
+    /// Runs one command of the current job. Its reply replaces that of the last one.
+    pub async fn run_in_job<'a>(
         &mut self,
         keyspace: Keyspace,
-        operation: Operation<'_>,
-        only_key: Option<&crate::Key<'_>>,
-    ) -> Done<Vec<u8>> {
-        self.select(keyspace);
-        (self.reply, self.value_bytes) = (Vec::with_capacity(64), 0);
+        program: Program<'a>,
+        only_key: Option<&crate::Key<'a>>,
+    ) -> Done {
+        self.begin_command(keyspace);
         let savepoint = self.savepoint();
         let result = match self.pace().await {
-            Ok(()) => Program::Operation(operation).run_with(only_key, self).await,
+            Ok(()) => program.run_with(only_key, self).await,
             stop => stop,
         };
-        self.conclude(&savepoint, result).map(|()| std::mem::take(&mut self.reply))
+        self.conclude(&savepoint, result)
+    }
+
+    /// The reply of the last command of a job.
+    pub const fn job_reply(&mut self) -> &mut Vec<u8> {
+        &mut self.reply
     }
 
     /// Whether it is a session that had too many keys to fetch their rows with the locks.
@@ -114,7 +146,7 @@ impl Tx {
     ) -> Result<(), Abort> {
         let mut rows = Vec::new();
         for (keyspace, operation) in steps {
-            for_each_key(operation, |key, is_read| {
+            for_each_key(Program::Operation(operation), |key, is_read| {
                 if is_read && rows.len() < FETCH_AHEAD_ROWS {
                     rows.push(key.row(self.context.databases.stored(keyspace), RowKind::Metadata));
                 }

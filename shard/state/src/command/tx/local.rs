@@ -3,6 +3,7 @@
 //! Such a leader *lends* its rows to a session that holds locks there. The session then reads them without
 //! messages. The lock owns the loan, so the session cannot read after the lock has ended.
 
+use std::borrow::Cow;
 use std::rc::{Rc, Weak};
 
 use pinion_lsm::{Cell, Cursor, Get, Hint, KeyRange, Timestamp, Tree};
@@ -74,6 +75,30 @@ impl LentRows {
             Get::OnDisk(_) => return None,
         };
         Some((version, self.tree.safe_point()))
+    }
+
+    /// Lends the cell of a row, or its absence, to `with`. `None` if the row is not in memory. `hash` is that of `row`.
+    #[inline]
+    pub(super) fn lend<R>(
+        &self,
+        row: &[u8],
+        hash: u64,
+        with: impl FnOnce(Option<&[u8]>) -> Option<R>,
+    ) -> Option<R> {
+        let stored = self.databases.stored_row(row);
+        let hash = if matches!(stored, Cow::Owned(_)) { Tree::hash(&stored) } else { hash };
+        let mut with = Some(with);
+        let found = self.tree.get(&stored, hash, Timestamp::MAX, |at, cell| {
+            match as_fetched(&self.marks, &self.limits, &stored, at, cell).1 {
+                Cell::Inline(cell) => with.take()?(Some(cell)),
+                Cell::Tombstone => with.take()?(None),
+            }
+        });
+        match found {
+            Get::Found(result) => result,
+            Get::Absent => with.take()?(None),
+            Get::OnDisk(_) => None,
+        }
     }
 
     /// Prefetches rows into the CPU's cache. Returns those that are not in memory.

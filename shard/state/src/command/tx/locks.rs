@@ -11,7 +11,7 @@ use super::{Abort, Footprint, GroupKeys, Link, Remote};
 use crate::encoding::part::{Part, parts};
 use crate::limits::{FETCH_AHEAD_ROWS, LOCKED_KEYS_MAX};
 use crate::operation::transaction::{Grant, Lock, Preempt, YieldingLock};
-use crate::operation::{Operation, Sequence};
+use crate::operation::{Program, Sequence};
 use crate::{Keyspace, OwnedReply, ReplyError, ScanPosition};
 
 /// The locks that a session holds.
@@ -88,6 +88,9 @@ impl Remote {
             }
         }
         let mut contested = Vec::new();
+        self.locked
+            .granted_ms
+            .reserve(wanted.iter().filter_map(|keys| keys.positions.as_ref()).map(Vec::len).sum());
         let (mut latest, mut failure) = (Grant::default(), None);
         // Every reply is awaited, so that `locked` says which locks the session holds.
         for (keys @ &GroupKeys { group, .. }, answer) in wanted.iter().zip(locks) {
@@ -142,10 +145,10 @@ impl Remote {
         Grant::decode(&bulk(group, self.link.ask(group, &lock)).await?).map_err(malformed(group))
     }
 
-    /// The keys of an operation that are not locked yet, and whether it flushes or swaps databases.
-    pub fn missing_keys(&self, keyspace: Keyspace, operation: Operation<'_>) -> (Footprint, bool) {
+    /// The keys of a program that are not locked yet, and whether it flushes or swaps databases.
+    pub fn missing_keys(&self, keyspace: Keyspace, program: Program<'_>) -> (Footprint, bool) {
         let mut missing = Footprint::default();
-        let flushes = for_each_key(operation, |key, is_read| {
+        let flushes = for_each_key(program, |key, is_read| {
             if !self.covers(key.position()) {
                 missing.add(&self.link, keyspace, key, is_read);
             }
@@ -178,7 +181,7 @@ impl Remote {
 
     /// Locks keys that the session has not locked yet, without waiting for other sessions.
     pub async fn lock_missing(&mut self, missing: Footprint) -> Result<(), Abort> {
-        self.touched.merge(&missing);
+        self.touched.get_or_insert_default().merge(&missing);
         if self.extend_locally(&missing).await.is_some() {
             return Ok(());
         }
@@ -189,7 +192,7 @@ impl Remote {
             keys.positions.as_ref().is_none_or(|positions| locked + positions.len() > LOCKED_KEYS_MAX)
         };
         if let Some(&GroupKeys { group, .. }) = wanted.iter().rfind(is_crowded) {
-            self.touched.add_group(group);
+            self.touched.get_or_insert_default().add_group(group);
             return Err(Abort::Conflict(group));
         }
         if wanted.is_empty() { Ok(()) } else { Box::pin(self.lock(&wanted, false)).await.map(drop) }

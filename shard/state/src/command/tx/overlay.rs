@@ -171,6 +171,16 @@ impl Overlay {
         (self.savepoint, self.step) = (Some(self.undo.len()), self.step + 1);
     }
 
+    /// Declares that no change since the savepoint will be undone, except with its job.
+    #[inline]
+    pub(super) const fn release_savepoint(&mut self) {
+        self.savepoint = None;
+    }
+
+    pub(super) fn reserve(&mut self, rows: usize) {
+        self.rows.reserve(rows);
+    }
+
     /// Undoes every change since the savepoint.
     pub(super) fn roll_back(&mut self) {
         if let Some(savepoint) = self.savepoint.take().filter(|_| !pinion_io::planted::is("undo-missing")) {
@@ -208,6 +218,12 @@ impl Overlay {
     /// Removes and returns the first flush.
     pub fn pop_flush(&mut self) -> Option<Option<u8>> {
         self.flushes.pop_first()
+    }
+
+    /// Removes and returns some of its own writes, without sorting them. [`Overlay::pop`] returns the rest.
+    pub(super) fn drain_unsorted(&mut self) -> impl Iterator<Item = (&[u8], Write)> {
+        let own = self.rows.drain_recent().filter(|(_, written)| written.step != INHERITED);
+        own.map(|(row, written)| (row, written.cell))
     }
 
     /// Removes and returns the first of its own writes. Nothing can be read or written afterwards.
@@ -257,9 +273,14 @@ mod tests {
                 overlay.begin_job();
                 for _ in 0..rng.u8(..4) {
                     let before_command = model.clone();
-                    overlay.savepoint();
+                    let may_fail = rng.u8(..4) > 0;
+                    if may_fail {
+                        overlay.savepoint();
+                    } else {
+                        overlay.release_savepoint();
+                    }
                     (0..rng.u8(..6)).for_each(|_| change(&mut rng, &mut overlay, &mut model));
-                    if rng.u8(..3) == 0 {
+                    if may_fail && rng.u8(..3) == 0 {
                         overlay.roll_back();
                         model = before_command;
                     }

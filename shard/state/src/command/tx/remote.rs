@@ -25,6 +25,8 @@ use crate::{Key, Keyspace, Malformed, OwnedReply, Reply, ReplyError, Row, RowKey
 
 /// The rows in one `Fetch`. A leader reads them one after the other, and several requests side by side.
 const ROWS_PER_FETCH: usize = 16;
+/// Prefetching this many lent rows counts like fetching one.
+const LENT_ROWS_PER_FETCHED: usize = 8;
 /// The memory of a cached row besides its bytes.
 const CACHED_ROW_BYTES: usize = 128;
 
@@ -56,16 +58,14 @@ pub(crate) struct Remote {
     /// When each database was last swapped, according to the grants. It maps each number to itself.
     pub databases: DatabaseMap,
     /// The keys that the current job has asked for because they were not locked.
-    pub touched: Footprint,
+    pub touched: Option<Box<Footprint>>,
     pub(super) loans: FxHashMap<GroupId, Weak<LentRows>>,
     /// The rows of the transactions whose locks it has [passed](super::chain). `None` if it may pass none.
     pub predecessors: Option<Vec<Rc<AppendedRows>>>,
     /// The metadata rows that it has inherited, if it needs them for [events](Tx::derive_events).
     pub(super) inherited_keys: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// Whether its reads hold only after the proposed entries: it has inherited a row, or may have found one expired.
-    pub awaits_proposed: bool,
-    /// The earliest deadline of the keys that it has found alive.
-    pub(super) first_deadline_ms: u64,
+    pub(super) has_inherited: bool,
+    pub(super) deadlines: SeenDeadlines,
     /// Whether it has locked keys without fetching their rows ahead.
     pub(super) has_unfetched_keys: bool,
     /// Whether it has [spilled](super::spill) rows. `None` if it must not.
@@ -116,11 +116,11 @@ impl Remote {
             inherited_keys: Vec::new(),
             locked: Locks::default(),
             databases: DatabaseMap::default(),
-            touched: Footprint::default(),
+            touched: None,
             loans: FxHashMap::default(),
             predecessors: None,
-            awaits_proposed: false,
-            first_deadline_ms: u64::MAX,
+            has_inherited: false,
+            deadlines: SeenDeadlines { has_passed: false, first_ms: u64::MAX },
             has_unfetched_keys: false,
             has_spilled: None,
             flushed_groups: None,
@@ -128,6 +128,11 @@ impl Remote {
             cached_bytes: 0,
             used: Default::default(),
         }
+    }
+
+    /// Whether its reads hold only after the proposed entries: it has inherited a row, or may have found one expired.
+    pub const fn awaits_proposed(&self) -> bool {
+        self.has_inherited || self.deadlines.has_passed
     }
 
     /// Those of the groups that this core leads, in the same order.
@@ -182,11 +187,14 @@ impl Remote {
         room: &mut usize,
         out: &mut Vec<Fetching<'r>>,
     ) {
-        let rows = &rows[..rows.len().min(*room)];
-        *room -= rows.len();
-        let on_disk = rows.first().and_then(|row| self.loan_of(row)).map(|loan| loan.on_disk(rows));
-        let chunks = on_disk.as_deref().unwrap_or(rows).chunks(ROWS_PER_FETCH);
-        out.extend(chunks.map(|rows| self.fetch(group, rows, FETCH_AHEAD_BYTES)));
+        let lent = rows.first().and_then(|row| self.loan_of(row)).map(|loan| {
+            let rows = &rows[..rows.len().min(*room * LENT_ROWS_PER_FETCHED)];
+            (loan.on_disk(rows), rows.len().div_ceil(LENT_ROWS_PER_FETCHED))
+        });
+        let (missing, cost) = lent.as_ref().map_or((rows, 0), |(on_disk, cost)| (on_disk, *cost));
+        let missing = &missing[..missing.len().min(*room)];
+        *room -= missing.len().max(cost);
+        out.extend(missing.chunks(ROWS_PER_FETCH).map(|rows| self.fetch(group, rows, FETCH_AHEAD_BYTES)));
     }
 
     /// Fetches [rows that earlier sessions have used](super::recent).
@@ -319,30 +327,73 @@ impl Remote {
     ) -> Done<Option<(Version, Timestamp)>> {
         let (at, bytes_max) = (position(row), bytes_max.max(FETCH_AHEAD_BYTES));
         let Some(granted_ms) = self.locked.granted_ms(&self.link, at) else { return Ok(None) };
-        let cached = self.cached(row, bytes_max);
-        if let Some((Some(stored), _)) = &cached {
-            self.used.note(row, stored.bytes);
-        }
-        let known = cached.or_else(|| self.loan_of(row)?.get(row, bytes_max));
+        let known = match self.cached(row, bytes_max) {
+            Some(cached) => {
+                cached.0.iter().for_each(|stored| self.used.note(row, stored.bytes));
+                Some(cached)
+            }
+            None => self.loan_of(row).and_then(|loan| loan.get(row, bytes_max)),
+        };
         let Some((version, safe_point)) = known else { return Ok(None) };
         if let Some(Stored { cell: OwnedCell::Inline(cell), .. }) =
             version.as_ref().filter(|_| !is_element(row))
+            && !self.deadlines.admit(&Row::decode(cell)?, granted_ms, time_ms)
         {
-            let row = Row::decode(cell)?;
-            let fields = Deadlines::of_row(&row).map(|deadlines| deadlines.due_ms());
-            let deadline_ms = row.deadline_ms().into_iter().chain(fields).min().unwrap_or(u64::MAX);
-            self.awaits_proposed |= deadline_ms < time_ms;
-            if let Some(deadline_ms) = row.deadline_ms().filter(|_| !row.expired(time_ms)) {
-                self.first_deadline_ms = self.first_deadline_ms.min(deadline_ms);
-            }
-            // A reader may already have seen it expired, so this session must not find it alive.
-            if granted_ms > time_ms && deadline_ms < granted_ms && !row.expired(time_ms) {
-                let group = self.link.group_of(at.slot());
-                self.touched.insert(group, at.0, &[]);
-                return Err(Abort::Conflict(group).into());
-            }
+            let group = self.link.group_of(at.slot());
+            self.touched.get_or_insert_default().insert(group, at.0, &[]);
+            return Err(Abort::Conflict(group).into());
         }
         Ok(Some((version, safe_point)))
+    }
+
+    /// Lends a whole metadata row and the length of its cell to `with`. `None` if that needs a message, or if
+    /// [`Remote::version`] would fail.
+    #[inline]
+    pub(super) fn with_row_at_hand<R>(
+        &mut self,
+        row: &[u8],
+        hash: u64,
+        time_ms: u64,
+        with: impl FnOnce(Option<(Row<'_>, usize)>) -> Option<R>,
+    ) -> Option<R> {
+        let granted_ms = self.locked.granted_ms(&self.link, position(row))?;
+        let (loan, deadlines) = (self.loan_of(row), &mut self.deadlines);
+        let with = |cell: Option<&[u8]>| {
+            let Some(cell) = cell else { return with(None) };
+            let row = Row::decode(cell).ok().filter(|row| deadlines.admit(row, granted_ms, time_ms))?;
+            with(Some((row, cell.len())))
+        };
+        match self.cache.get(row) {
+            None => loan?.lend(row, hash, with),
+            Some((None | Some(Stored { cell: OwnedCell::Tombstone, .. }), _)) => with(None),
+            Some((Some(Stored { cell: OwnedCell::Inline(cell), bytes, .. }), _)) => {
+                (*bytes <= FETCH_AHEAD_BYTES && *bytes == cell.len()).then(|| with(Some(cell)))?
+            }
+        }
+    }
+}
+
+/// What a session has learned from the deadlines of the keys that it has read.
+pub(super) struct SeenDeadlines {
+    /// Whether it may have found a key or a field expired.
+    has_passed: bool,
+    /// The earliest deadline of the keys that it has found alive.
+    pub first_ms: u64,
+}
+
+impl SeenDeadlines {
+    /// Notes a metadata row. Returns false if the session must not use it: it would find the key alive at its own
+    /// `time_ms`, but a reader may have seen it expired before the lock was granted.
+    #[inline]
+    fn admit(&mut self, row: &Row<'_>, granted_ms: u64, time_ms: u64) -> bool {
+        let own_ms = row.deadline_ms().unwrap_or(u64::MAX);
+        let deadline_ms = Deadlines::of_row(row).map_or(own_ms, |fields| fields.due_ms().min(own_ms));
+        self.has_passed |= deadline_ms < time_ms;
+        if row.expired(time_ms) {
+            return true;
+        }
+        self.first_ms = self.first_ms.min(own_ms);
+        granted_ms <= time_ms || deadline_ms >= granted_ms
     }
 }
 

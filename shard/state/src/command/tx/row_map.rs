@@ -65,6 +65,16 @@ impl<V> RowMap<V> {
         self.is_empty() && self.recent.capacity() <= FEW_ROWS && self.names.capacity() <= FIRST_NAMES_BYTES
     }
 
+    /// Makes room for about this many rows.
+    pub fn reserve(&mut self, rows: usize) {
+        let rows = rows.min(RECENT_ROWS_MAX);
+        if rows > FEW_ROWS {
+            self.recent.reserve(rows);
+            self.names.reserve(rows * (FIRST_NAMES_BYTES / FEW_ROWS));
+            self.index.reserve(rows, |&at| self.recent[at].hash);
+        }
+    }
+
     pub fn has_sorted(&self) -> bool {
         !self.sorted.is_empty()
     }
@@ -145,6 +155,12 @@ impl<V> RowMap<V> {
 
     pub fn few_hashes(&self) -> impl Iterator<Item = u64> {
         self.recent.iter().take(4 * FEW_ROWS).map(|recent| recent.hash)
+    }
+
+    /// Removes the rows that are not sorted yet, oldest first.
+    pub fn drain_recent(&mut self) -> impl Iterator<Item = (&[u8], V)> {
+        self.index.clear();
+        self.recent.drain(..).map(|recent| (recent.name(&self.names), recent.value))
     }
 
     /// Removes the first row, or any of a few unless it `needs_order`. Until the map is empty, it allows no other access.

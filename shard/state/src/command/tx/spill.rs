@@ -48,9 +48,9 @@ impl Tx {
 
     /// Lets reads see the old values meanwhile. The command must have read all keys that decide its result.
     pub async fn admit_reads(&mut self) -> Done {
-        let Remote { link, id, locked, first_deadline_ms, has_spilled, .. } = &*self.remote_mut();
+        let Remote { link, id, locked, deadlines, has_spilled, .. } = &*self.remote_mut();
         has_spilled.iter().for_each(|flag| flag.set(true));
-        let message = AdmitReads { id, until_ms: *first_deadline_ms };
+        let message = AdmitReads { id, until_ms: deadlines.first_ms };
         for (group, answer) in
             Vec::from_iter(locked.groups.keys().map(|&group| (group, link.ask(group, &message))))
         {
