@@ -114,12 +114,12 @@ impl Memtable {
                     );
                 }
                 inner.arena.set_newest(anchor, inner.last);
-                inner.points.replace(place, inner.last, arena::is_long(cell));
+                inner.points.replace(place, inner.last, arena::is_long(key, cell));
                 inner.rows += 1;
             }
         } else {
             inner.last = inner.arena.push(key, at, cell, Ref::NONE, Ref::NONE);
-            inner.points.insert(hash, inner.last, arena::is_long(cell));
+            inner.points.insert(hash, inner.last, arena::is_long(key, cell));
             inner.order.insert(inner.last, &inner.arena);
             (inner.rows, inner.stamp) = (inner.rows + 1, inner.stamp + 1);
         }

@@ -33,8 +33,10 @@ pub(super) const HEADER_BYTES: usize = 24;
 const VALUE_BITS: u32 = 28;
 const ANCHOR_BIT: u32 = 1 << VALUE_BITS;
 
-/// The cache lines of a short entry.
-const PREFETCHED_BYTES: usize = 3 * 64;
+/// The cache lines of a short entry. An entry begins anywhere in its first line.
+const PREFETCHED_BYTES: usize = 4 * 64;
+/// The prefetched cache lines of a long entry.
+const LONG_LINES: usize = 9;
 /// Free memory is prefetched this far ahead of the last entry.
 const AHEAD_BYTES: usize = 2048;
 const KEY_BITS: u32 = 30;
@@ -164,7 +166,7 @@ impl Arena {
     pub fn prefetch_rest(&self, at: Ref) {
         let (chunk, offset) = split(at);
         let start = self.chunks[chunk].as_ptr().wrapping_add(offset);
-        (1..3).for_each(|part| prefetch_lines(start.wrapping_add(part * PREFETCHED_BYTES)));
+        (PREFETCHED_BYTES / 64..LONG_LINES).for_each(|line| prefetch(start.wrapping_add(line * 64)));
     }
 
     fn reserve(&mut self, bytes: usize) -> (Ref, &mut [u8]) {
@@ -198,8 +200,9 @@ impl Arena {
     }
 }
 
-pub(super) fn is_long(cell: Cell<'_>) -> bool {
-    cell.bytes().len() > PREFETCHED_BYTES
+/// Whether an entry probably ends beyond the cache lines of a short one.
+pub(super) fn is_long(key: &[u8], cell: Cell<'_>) -> bool {
+    HEADER_BYTES + key.len() + cell.bytes().len() > PREFETCHED_BYTES - 32
 }
 
 /// Records the spare room of an entry, which begins at `end`.

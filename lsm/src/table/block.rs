@@ -335,7 +335,7 @@ impl Block {
     pub fn prefetch_row(&self, hash: u64) {
         if let Some(row) = self.tagged(hash).next() {
             let start = self.start(row);
-            (0..3).for_each(|line| self.piece.prefetch(start + line * 64));
+            (0..4).for_each(|line| self.piece.prefetch(start + line * 64));
         }
     }
 
