@@ -69,7 +69,7 @@ use std::rc::Rc;
 pub use figures::Draw;
 use pinion_cluster::coordinator::Coordinator;
 use pinion_cluster::exchange::retry::Retries;
-use pinion_cluster::exchange::{self, Exchange, message};
+use pinion_cluster::exchange::{self, Collector as _, Exchange, message};
 use pinion_cluster::routing::Cluster;
 use pinion_cluster::routing::route::{Owners, Routes};
 use pinion_command::acl::{Access, Passwords};
@@ -525,7 +525,7 @@ impl Core {
         admin.finish_reports();
         self.bus().send_invalidations(outbox);
         let Self { connections, live, clock, observer: Observer { slow, spikes, .. }, .. } = self;
-        connections.router.send_replies(outbox);
+        connections.router.responder.send_replies(&connections.router.transit, outbox);
         connections.show_to_monitors(outbox);
         connections.disconnect_under_pressure(outbox);
         connections.check_timeouts(&live.clients);

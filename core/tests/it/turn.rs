@@ -6,6 +6,7 @@ mod databases;
 mod debug;
 mod fairness;
 mod latency;
+mod light_turns;
 mod node;
 mod overdraft;
 mod pipelines;

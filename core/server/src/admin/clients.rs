@@ -61,7 +61,9 @@ impl Context<'_> {
             ClientAsk::Kill => {
                 let asking = connection.session.client.id;
                 let filter = Filter::of_kill(&request, asking).expect("it was parsed");
-                if let Some(user) = filter.user().filter(|user| self.access.users.get(user).is_none()) {
+                if let Some(user) =
+                    filter.user.as_deref().filter(|user| self.access.users.get(user).is_none())
+                {
                     return self
                         .connections
                         .refuse(conn, &CommandError::Quoting("ERR No such user '", user, "'"));
@@ -99,8 +101,12 @@ impl Context<'_> {
     /// Ends the connections that are meant; who asked for it is answered first.
     pub fn kill_clients(&mut self, detail: &[u8], out: &mut Vec<u8>) {
         let filter = Filter::read(detail);
-        let meant = self.connections.router.conns.iter().filter(|conn| !conn.cut && filter.means(conn));
-        let meant = meant.filter(|conn| filter.is_old_enough(conn, self.clock.now.mono));
+        let meant = self
+            .connections
+            .router
+            .conns
+            .iter()
+            .filter(|conn| !conn.cut && filter.means(conn, self.clock.now.mono));
         let meant: Vec<(ConnId, bool)> = meant.map(|conn| (conn.id, filter.is_asking(conn))).collect();
         for &(conn, is_asking) in &meant {
             if is_asking { self.connections.drain(conn) } else { self.connections.cut(conn) }

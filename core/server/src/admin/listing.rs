@@ -41,7 +41,8 @@ impl Context<'_> {
     }
 
     fn listed(&self, filter: &Filter) -> VecDeque<ConnId> {
-        let meant = self.connections.router.conns.iter().filter(|conn| filter.means(conn));
+        let meant =
+            self.connections.router.conns.iter().filter(|conn| filter.means(conn, self.clock.now.mono));
         let mut meant: Vec<(u64, ConnId)> = meant.map(|conn| (conn.session.client.id, conn.id)).collect();
         meant.sort_unstable();
         meant.into_iter().map(|(_, conn)| conn).collect()
@@ -52,8 +53,12 @@ impl Context<'_> {
         let Some(mut listing) = self.state.listings.pop_front() else { return };
         let mut left = listing.left.take().unwrap_or_else(|| self.listed(&listing.filter));
         for conn in left.drain(..left.len().min(LINES_A_TURN)) {
-            if let Some(connection) =
-                self.connections.router.conns.get(conn).filter(|conn| listing.filter.means(conn))
+            if let Some(connection) = self
+                .connections
+                .router
+                .conns
+                .get(conn)
+                .filter(|conn| listing.filter.means(conn, self.clock.now.mono))
             {
                 write_line(connection, self.clock.now.mono, &mut listing.lines);
                 listing.lines.push(b'\n');

@@ -5,6 +5,7 @@
 //! "p999_ns", n, "max_ns", n]`, the nine stages in their order and then `total`, which is their exact sum. `PINION FLUSH`
 //! answers when every core has been asked to flush its memtables; they are flushed when INFO shows none of their bytes.
 
+use pinion_cluster::exchange::Collector as _;
 use pinion_cluster::exchange::message::{self, Subject};
 use pinion_command::{CommandId, Report};
 use pinion_mesh::blocking_job;
@@ -274,7 +275,7 @@ impl Context<'_> {
             self.connections.router.flights.hold(flight);
             let Some((kind, answers)) = self.connections.router.take_report(gathering) else {
                 self.connections.router.mark(self.settings.core, flight, Stage::Apply, self.clock.counter());
-                self.connections.router.refuse_report(gathering, flight);
+                self.connections.router.finish_report(gathering, flight, None);
                 continue;
             };
             let conn = self.connections.router.gatherings.get_mut(gathering).conn;
@@ -311,7 +312,7 @@ impl Context<'_> {
                 Kind::Info(sections) => encoder.verbatim(self.info(answers, &sections).as_bytes()),
             }
             self.connections.router.mark(self.settings.core, flight, Stage::Apply, self.clock.counter());
-            self.connections.router.finish_report(gathering, flight, &encoded);
+            self.connections.router.finish_report(gathering, flight, Some(&encoded));
         }
     }
 

@@ -1,27 +1,21 @@
-//! A connection: what has been received and not parsed, what is owed, what is to be sent.
+//! One client connection, and the limits that keep its memory bounded.
 //!
-//! ```text
-//! receive -> input -> parser -> places in the ring -> replies in order -> out -> send
-//! ```
-//!
-//! | bound | what happens at it |
+//! | limit | effect |
 //! |---|---|
-//! | commands that wait for replies ([`PENDING_REPLIES_MAX`]) | parsing stops until half of them have left; so does receiving, 16 KiB later |
-//! | the same on a core where too many of all connections wait ([`PENDING_REPLIES_CROWDED`]) | the same, but receiving stops at once |
-//! | reply bytes that the client has not taken, and those it awaits, if each read is answered like the newest command ([`UNSENT_BYTES_MAX`]) | as at the first |
-//! | bytes received while writes are outstanding (a quarter of the core's memory for proposals) | the same, until everything is answered, for one connection of the core at a time |
-//! | the first read, while nothing was answered | the same, until it is |
-//! | reply bytes of a client on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops |
+//! | unanswered commands ([`PENDING_REPLIES_MAX`]) | parsing stops until half are answered, and receiving stops 16 KiB later |
+//! | the same on a crowded core ([`PENDING_REPLIES_CROWDED`]) | the same, but receiving stops at once |
+//! | unread and expected reply bytes ([`UNSENT_BYTES_MAX`]) | as for unanswered commands |
+//! | input while writes are outstanding (a quarter of the core's proposal memory) | one connection at a time waits for all its replies |
+//! | the first read | parsing stops until its reply shows how long replies are |
+//! | unread bytes on probation ([`UNSENT_BYTES_PROBATION`]) | parsing stops |
 //!
-//! A client is on probation until it has taken [`PROBATION_BYTES`]: replies are fresh memory, and while they are made for one
-//! that never reads all others wait.
+//! A client is on *probation* until it has read [`PROBATION_BYTES`]. Replies for a client that never reads would take fresh
+//! memory, and delay all others.
 //!
-//! Many clients send a whole pipeline before they read, and would wait for ever for a server that waits for them. So probation
-//! ends before receiving stops; and when a client that is not received from takes nothing for a while, what it has left untaken is
-//! [excused](Connection::excused_bytes), again and again, as long as its core has memory to spare. One that reads slowly looks the
-//! same for a while: what it was given are its [`Arrears`], and it is closed for them if others need the memory.
-//!
-//! A connection ends in steps: no more is parsed; what is owed is answered and sent; the host closes; it is forgotten.
+//! Many clients send a whole pipeline before they read, so stopping them would deadlock. Probation therefore ends before
+//! receiving stops. If a stopped client reads nothing for a while, the core [excuses](Connection::excused_bytes) its unread
+//! bytes, as long as memory is spare. A slow reader can gain by that. It then has [`Arrears`], and the core disconnects it
+//! if others need the memory.
 
 mod arrivals;
 pub(crate) mod order;
@@ -56,29 +50,27 @@ pub use table::Conns;
 
 /// Commands of one connection that may wait for replies.
 pub const PENDING_REPLIES_MAX: usize = 4096;
-/// Commands of one connection that may wait for replies while those of its core are too many.
+/// The same limit on a crowded core.
 pub const PENDING_REPLIES_CROWDED: usize = 16;
-/// Reply bytes that a client may leave untaken before its commands are no longer read.
+/// Parsing stops at this many unread reply bytes.
 pub const UNSENT_BYTES_MAX: usize = 1 << 20;
-/// The same while the replies of its core are too many.
+/// The same limit on a crowded core.
 pub const UNSENT_BYTES_CROWDED: usize = 4 << 10;
 /// The same while it is on probation.
 pub const UNSENT_BYTES_PROBATION: usize = 128 << 10;
-/// Reply bytes by which a client shows that it reads: more than the kernels on both sides hold for one that does not.
+/// This is more than the kernels on both sides buffer for a client that does not read.
 pub const PROBATION_BYTES: usize = 1 << 20;
 
-/// Replies from this length on are long: who asks for them waits for others who do, not for everybody.
+/// Connections with replies of this length wait in a queue of their own.
 pub const LONG_BYTES: usize = 16 << 10;
-/// What the first read of a client is expected to be answered with: it may be long, and few such are asked for at once.
+/// The expected length of a first reply.
 const UNKNOWN_BYTES: usize = LONG_BYTES;
 
-/// Bytes of a client that waits by its own wish, up to which more is received.
+/// Receiving stops beyond this much input of a blocked client.
 const HALTED_INPUT_BYTES_MAX: usize = 4 << 10;
-/// The same of any other, unless its core is crowded and it does not go on in the next turn: to stop receiving and to begin again
-/// costs more than it saves, and who has sent no more than this does not wait with its sending.
+/// The same for other waiting clients, because stopping and resuming costs more than this memory.
 const AHEAD_INPUT_BYTES_MAX: usize = 16 << 10;
 
-/// How far a connection has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// Its commands are parsed.
@@ -92,11 +84,9 @@ pub enum Phase {
 /// Whether a client is shown what all others send: MONITOR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Monitoring {
-    /// It is not.
     No,
-    /// As soon as every core knows.
+    /// It begins once every core knows of it.
     Soon,
-    /// It is.
     Yes,
 }
 
@@ -111,33 +101,27 @@ pub enum WaitReason {
     Paused,
     /// The client is in WAIT, or in DEBUG SLEEP.
     Awaits {
-        /// The place of the reply.
         place: SequenceNumber,
-        /// When it is answered at the latest; `None`: never by itself.
+        /// The timeout, if it has one.
         until: Option<Mono>,
-        /// Whether it only sleeps.
         asleep: bool,
     },
     /// The client is in a blocking command, such as BLPOP.
     Parked,
 }
 
-/// Replies that were made ahead, beyond the bound of a connection, for a client that has begun to take them.
+/// The unread bytes beyond the limit of a client that has begun to read them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrears {
-    /// When it began, or last had taken half.
+    /// When it began to read, or had last read half of `bytes`.
     pub since: Mono,
-    /// What it had left untaken then, or at a later excuse.
     pub bytes: usize,
 }
 
 /// One client connection: its unparsed input, its pending replies and its unsent output.
 pub struct Connection {
-    /// Its name.
     pub id: ConnId,
-    /// Who the client is.
     pub session: Session,
-    /// The state of its parser.
     pub parser: Parser,
     /// Received, not parsed: an incomplete command, or commands that must wait.
     pub input: Vec<u8>,
@@ -151,19 +135,17 @@ pub struct Connection {
     pub arrivals: Arrivals,
     /// How long it had waited before it was read.
     pub(crate) socket_waits: SocketWaits,
-    /// What is owed.
     pub ring: ReplyRing,
     /// To be sent at the end of the turn.
     pub out: Vec<u8>,
     /// Given to the host and not taken by the kernel.
     pub unsent_bytes: usize,
-    /// Those of them that count against no bound of this connection, until its client takes something.
+    /// Those that count against no limit until the client reads again.
     pub excused_bytes: usize,
-    /// Whether it will be looked at for that.
+    /// Whether a timer for that is set.
     pub watched: bool,
-    /// From what it first takes behind an excuse until it is within its bound again.
     pub arrears: Option<Arrears>,
-    /// Bytes that its client has yet to take before its probation ends.
+    /// What the client must still read to end its probation.
     pub probation_bytes: usize,
     /// Bytes of the newest reply; `None`: there was none.
     pub newest_bytes: Option<usize>,
@@ -174,31 +156,29 @@ pub struct Connection {
     /// The size of its recent replies with a whole collection, if there were any.
     pub(crate) collection_bytes: Option<usize>,
     pub(crate) takes: takes::Takes,
-    /// When its client last took something, began to be owed something, or was suspected to take nothing.
+    /// When the client last read, or when its unread output began.
     pub taken_at: Mono,
     /// When the host last checked whether its client reads.
     pub(crate) probed_at: Mono,
-    /// How far it has come.
     pub phase: Phase,
     /// Whether the host was asked to stop receiving.
     pub paused: bool,
-    /// Since when more is left untaken than the soft limit allows, if it is.
+    /// Since when its unread output exceeds the soft limit.
     pub above_soft_since: Option<Mono>,
-    /// Whether it will be looked at for that.
+    /// Whether a timer for that is set.
     pub suspected: bool,
-    /// Whether nothing more shall reach its client, not even what was sent.
+    /// Whether the host must also discard the output that it holds.
     pub cut: bool,
     /// Whether the peer will send no more.
     pub ended: bool,
     /// Why its next command is not parsed, if it is not.
     pub waits: Option<WaitReason>,
-    /// Whether it stands in the backlog of its core.
+    /// Whether it is in the backlog of the intake.
     pub in_backlog: bool,
-    /// Whether it stands in the line of those that go on next.
+    /// Whether it is in a queue of the intake.
     pub queued: bool,
-    /// Whether it is shown what all clients send.
     pub monitoring: Monitoring,
-    /// Whether it stands in the list of connections to be settled at the end of this turn.
+    /// Whether the end of this turn settles it.
     pub listed: bool,
     /// The [lanes](lane) of all groups that it ever wrote to.
     pub lanes: u64,
@@ -214,9 +194,7 @@ pub struct Connection {
     pub(crate) lease_deadline: Option<Mono>,
     /// Whether its client has gone, while commands that it had sent still run.
     pub(crate) is_lost: bool,
-    /// The order of its pipeline.
     pub(crate) order: order::Order,
-    /// Its subscriptions, if it has any.
     pub(crate) subscribed: Option<Box<super::subscriptions::Subscribed>>,
 }
 
@@ -249,14 +227,11 @@ impl ClientNames {
 }
 
 /// One of 64 bits, by which a connection remembers a group.
-#[must_use]
 pub const fn lane(group: GroupId) -> u64 {
     1 << (group.0 % u64::BITS)
 }
 
 impl Connection {
-    /// A fresh connection.
-    #[must_use]
     pub fn new(id: ConnId, session: Session) -> Self {
         Self {
             id,
@@ -291,12 +266,9 @@ impl Connection {
             waits: None,
             in_backlog: false,
             queued: false,
-
             monitoring: Monitoring::No,
-
             listed: false,
             lanes: 0,
-
             reads: PendingReads::default(),
             replica_reads: None,
             transaction: None,
@@ -308,26 +280,21 @@ impl Connection {
         }
     }
 
-    /// What the client understands at this point of its stream.
-    #[must_use]
     pub const fn protocol(&self) -> Protocol {
         self.session.client.protocol
     }
 
     /// Whether `input` holds commands that must wait.
-    #[must_use]
     pub const fn is_stalled(&self) -> bool {
         self.waits.is_some() && !self.input.is_empty()
     }
 
     /// Whether it counts as a blocked client. Replies alone do not end such a wait.
-    #[must_use]
     pub const fn is_blocked(&self) -> bool {
         matches!(self.waits, Some(WaitReason::Paused | WaitReason::Awaits { .. } | WaitReason::Parked))
     }
 
     /// Whether another command may be taken in now.
-    #[must_use]
     pub fn may_parse(&self, crowded: bool) -> bool {
         self.phase == Phase::Open
             && self.waits.is_none()
@@ -345,7 +312,6 @@ impl Connection {
     }
 
     /// Whether a connection that was stopped at a bound is far enough below it.
-    #[must_use]
     pub fn may_resume(&self, crowded: bool) -> bool {
         self.ring.len() <= pending_max(crowded) / 2
             && !self.awaits_first()
@@ -353,7 +319,6 @@ impl Connection {
     }
 
     /// Whether commands that had to wait may be parsed now.
-    #[must_use]
     pub fn may_go_on(&self, crowded: bool) -> bool {
         match self.waits {
             Some(WaitReason::Capacity) => self.may_resume(crowded),
@@ -362,9 +327,7 @@ impl Connection {
         }
     }
 
-    /// Whether nothing more shall be received for now. The end of a client that waits shall be noticed, as long as little
-    /// has come from it.
-    #[must_use]
+    /// Whether receiving must stop. It goes on for a little, so that the core notices a disconnect.
     pub fn must_pause(&self, crowded: bool) -> bool {
         let ahead_bytes_max = match self.is_blocked() {
             true => Some(HALTED_INPUT_BYTES_MAX),
@@ -385,13 +348,10 @@ impl Connection {
             && !self.is_gone()
     }
 
-    /// Whether its client has yet to show that it reads.
-    #[must_use]
     pub const fn is_on_probation(&self) -> bool {
         self.probation_bytes > 0
     }
 
-    /// Reply bytes that its client may leave untaken.
     const fn unsent_max(&self, crowded: bool) -> usize {
         match (crowded, self.is_on_probation()) {
             (true, _) => UNSENT_BYTES_CROWDED,
@@ -400,13 +360,12 @@ impl Connection {
         }
     }
 
-    /// Whether nobody is there for whom anything would be done.
-    #[must_use]
+    /// Whether no reply can reach its client.
     pub const fn is_gone(&self) -> bool {
         matches!(self.phase, Phase::Closing) || self.ring.is_abandoned()
     }
 
-    /// Begins the next command: what it is counted for. It is answered if the client wants that.
+    /// Begins a command that counts under `label`.
     pub fn begin(&mut self, label: Label) {
         self.ring.begin(label);
         let answered = self.session.client.replies.take_next();
@@ -441,7 +400,6 @@ impl Connection {
     }
 
     /// Bytes of replies that the client has not taken.
-    #[must_use]
     pub fn reply_bytes(&self) -> usize {
         self.unsent_bytes + self.out.len() + self.ring.early_bytes()
     }
@@ -451,7 +409,7 @@ impl Connection {
         self.reply_bytes() + self.ring.awaited_bytes() - self.excused_bytes
     }
 
-    /// Notes that its client has taken something, and that sends of so many bytes have ended with it.
+    /// Notes that the client has read, which has completed sends of this many bytes.
     pub fn took(&mut self, bytes: usize, now: Mono) {
         self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
         self.probation_bytes = self.probation_bytes.saturating_sub(bytes);
@@ -472,8 +430,7 @@ impl Connection {
         }
     }
 
-    /// Whether it and its client may wait for each other: the one to send, the other until replies are taken.
-    #[must_use]
+    /// Whether the client may be waiting to send while the server waits for it to read.
     pub const fn may_be_deadlocked(&self) -> bool {
         self.paused && self.unsent_bytes > self.excused_bytes && matches!(self.phase, Phase::Open)
     }
@@ -484,34 +441,26 @@ impl Connection {
     }
 
     /// Whether its commands may have long replies: the newest had one, or there was none yet.
-    #[must_use]
     pub fn asks_for_long(&self) -> bool {
         self.newest_bytes.unwrap_or(UNKNOWN_BYTES) >= LONG_BYTES
     }
 
-    /// Notes that its newest command reads. Answers how many bytes the reply is expected to have, if that was not known before.
+    /// Notes that its newest command reads. Returns the expected bytes, or 0 if that was noted before.
     pub fn expect_reply(&mut self) -> usize {
         let bytes = self.newest_bytes.unwrap_or(UNKNOWN_BYTES);
         if self.ring.expect(bytes) { bytes } else { 0 }
     }
 
-    /// Notes that its newest command writes to `group`.
     #[inline]
     pub fn wrote(&mut self, group: GroupId) {
         self.lanes |= lane(group);
         self.ring.note_write();
     }
 
-    /// Whether a write is not answered yet.
-    #[must_use]
     pub const fn awaits_writes(&self) -> bool {
         self.ring.awaits_writes()
     }
 
-    /// What must hold.
-    ///
-    /// # Panics
-    /// When it does not.
     pub fn check(&self) {
         self.ring.check();
 

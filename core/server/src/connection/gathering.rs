@@ -19,10 +19,9 @@ use crate::connection::router::Committed;
 /// How the parts become one reply.
 #[derive(Debug)]
 pub enum Shape {
-    /// Whether the key is there decides how a request is refused.
+    /// The error of a request depends on whether its key exists.
     Judge(Verdict),
-    /// Every part says OK: FLUSHALL.
-    AllOk,
+
     /// A page of SCAN. When the group's last page came, the cursor goes on with the next range.
     Scan {
         /// The position of the next range; 0 when this is the last one.
@@ -31,22 +30,16 @@ pub enum Shape {
     /// Pages of DBSIZE, until every group's last one came.
     Count,
     /// Pages of KEYS, until every group's last one came.
-    Keys {
-        /// What the keys must match.
-        pattern: Vec<u8>,
-        /// What type they must have.
-        kind: TypeFilter,
-    },
+    Keys { pattern: Vec<u8>, kind: TypeFilter },
     /// Pages of one slot: CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
     Slot {
-        /// The slot.
         slot: Slot,
         /// How many keys, at most; `None`: they are counted.
         keys: Option<usize>,
     },
     /// Any key: RANDOMKEY.
     Random(Random),
-    /// Bytes of every core, rendered by whoever asked.
+    /// A report that combines the answers of all cores.
     Cores(Report),
     /// WATCH: the connection keeps what each group saw.
     Watch(Rc<Watch>),
@@ -67,11 +60,8 @@ pub(crate) struct Paging {
 /// The options of a SCAN.
 #[derive(Debug)]
 pub struct ScanQuery {
-    /// The COUNT option.
     pub count: u32,
-    /// The MATCH option.
     pub pattern: Vec<u8>,
-    /// The TYPE option.
     pub kind: TypeFilter,
 }
 
@@ -83,34 +73,30 @@ impl ScanQuery {
     }
 }
 
-/// What RANDOMKEY has found: of each group the keys behind a place drawn in it, at most [`RANDOM_KEYS`]; one of all of these
-/// is the answer. A group that has fewer gives all of its keys.
+/// The candidates of RANDOMKEY: at most [`RANDOM_KEYS`] keys of each group, from a random position on.
 #[derive(Debug)]
 pub struct Random {
-    /// Which of the keys it is, counted around.
+    /// The index of the result, modulo the number of candidates.
     pick: u64,
     parts: Vec<Found>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Found {
-    /// Its group is looked at from its beginning now: there were too few keys behind the place.
+    /// Whether the group is read from its start, because too few keys followed the position.
     wrapped: bool,
-    /// Where its keys stand in the pages.
+    /// The offsets of its keys in the pages.
     spans: Vec<(usize, usize)>,
 }
 
-/// Keys of a group among which RANDOMKEY chooses.
 const RANDOM_KEYS: u32 = 32;
 
 impl Random {
-    /// Among the keys that `parts` groups give, `pick` says which it is.
-    #[must_use]
     pub fn new(parts: usize, pick: u64) -> Self {
         Self { pick, parts: vec![Found::default(); parts] }
     }
 
-    /// Takes the head of a page of `count` keys, which came before it; answers where the next one begins, if there must be one.
+    /// Takes the head of a page after its keys. Returns the cursor of the next page, if it needs one.
     fn page(&mut self, part: u32, cursor: u64, count: u32) -> Option<u64> {
         let found = &mut self.parts[part as usize];
         if cursor == 0 && !found.wrapped && count < RANDOM_KEYS {
@@ -121,7 +107,6 @@ impl Random {
         (cursor != 0 && found.spans.is_empty()).then_some(cursor)
     }
 
-    /// The key, if there is one.
     fn picked(&self) -> Option<(usize, usize)> {
         let spans = || self.parts.iter().flat_map(|found| &found.spans);
         let count = spans().count() as u64;
@@ -130,12 +115,10 @@ impl Random {
     }
 }
 
-/// One reply in the making.
+/// A reply whose parts are arriving.
 #[derive(Debug)]
 pub struct Gathering {
-    /// Whose reply it is.
     pub conn: ConnId,
-    /// Its place.
     pub place: SequenceNumber,
     /// Lets a SCAN go on with the next group.
     pub(crate) query: Option<ScanQuery>,
@@ -159,17 +142,13 @@ pub struct Gathering {
 /// What follows from a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Other parts are missing.
     Wait,
-    /// The whole is there.
     Whole,
     /// This part goes on with the page at this cursor.
     NextPage(u64),
 }
 
 impl Gathering {
-    /// A reply that `parts` parts make up.
-    #[must_use]
     pub fn new(
         conn: ConnId,
         place: SequenceNumber,
@@ -198,8 +177,6 @@ impl Gathering {
         }
     }
 
-    /// Bytes of what has come.
-    #[must_use]
     pub fn held_bytes(&self) -> usize {
         match &self.shape {
             Shape::Cores(_) => self.answers.iter().map(|(_, bytes)| bytes.len()).sum(),
@@ -208,7 +185,6 @@ impl Gathering {
     }
 
     /// Whether its pages come with items behind them.
-    #[must_use]
     pub const fn has_items(&self) -> bool {
         matches!(
             self.shape,
@@ -217,7 +193,6 @@ impl Gathering {
     }
 
     /// What is read of a group from `cursor` on, `rows` rows at most, if it goes on with pages.
-    #[must_use]
     pub fn page(&self, cursor: u64, rows: u32) -> Read<'_> {
         match &self.shape {
             Shape::Keys { pattern, kind } => Read::Scan { cursor, count: rows, pattern, kind: *kind },
@@ -253,7 +228,6 @@ impl Gathering {
     }
 
     /// The report that this is, with the answers of the cores in the order of the cores. `None`: there was no room for them.
-    #[must_use]
     pub fn report(&mut self) -> Option<(Report, Vec<Vec<u8>>)> {
         let Shape::Cores(report) = &self.shape else { return None };
         if self.error.is_some() {
@@ -379,7 +353,6 @@ impl Gathering {
         if self.missing == 0 { Step::Whole } else { Step::Wait }
     }
 
-    /// Writes the whole reply.
     pub fn encode(&self, encoder: &mut Encoder<'_>) {
         if let Some(error) = self.error {
             // No retry helps a reply that is too long by itself.
@@ -389,9 +362,9 @@ impl Gathering {
         }
         match &self.shape {
             Shape::Count | Shape::Slot { keys: None, .. } => encoder.integer(self.sum),
-            Shape::Judge(verdict) => verdict.encode(self.sum > 0, encoder),
-            Shape::AllOk | Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
-            Shape::Exec(_) => unreachable!("its reply is translated"),
+
+            Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
+            Shape::Judge(_) | Shape::Exec(_) => unreachable!("its reply is translated"),
             Shape::Random(random) => match random.picked() {
                 Some((at, end)) => encoder.raw(&self.pages[at..end]),
                 None => encoder.null(),
@@ -411,70 +384,48 @@ impl Gathering {
 }
 
 /// What RANDOMKEY reads of a group from a place on.
-#[must_use]
 pub const fn random_page(cursor: u64) -> Read<'static> {
     Read::Scan { cursor, count: RANDOM_KEYS, pattern: b"", kind: TypeFilter::Any }
 }
 
 /// All gatherings of a core.
 #[derive(Default)]
-pub struct Gatherings {
-    slots: Vec<Option<Gathering>>,
-    free: Vec<u32>,
-}
+pub struct Gatherings(slab::Slab<Gathering>);
 
 impl Gatherings {
-    /// Adds one.
     pub fn insert(&mut self, gathering: Gathering) -> u32 {
-        if let Some(slot) = self.free.pop() {
-            self.slots[slot as usize] = Some(gathering);
-            return slot;
-        }
-        self.slots.push(Some(gathering));
-        (self.slots.len() - 1) as u32
+        self.0.insert(gathering) as u32
     }
 
-    /// The one in a slot.
-    ///
-    /// # Panics
-    /// When there is none: a part came after the whole.
     pub fn get_mut(&mut self, slot: u32) -> &mut Gathering {
-        self.slots[slot as usize].as_mut().expect("parts come before the whole is there")
+        &mut self.0[slot as usize]
     }
 
-    /// Ends one.
     pub fn remove(&mut self, slot: u32) -> Gathering {
-        self.free.push(slot);
-        self.slots[slot as usize].take().expect("a gathering ends once")
+        self.0.remove(slot as usize)
     }
 
-    /// Bytes of the elements that all of them hold.
-    #[must_use]
-    pub fn held_bytes(&self) -> usize {
-        self.slots.iter().flatten().map(Gathering::held_bytes).sum()
+    /// The bytes that the gatherings of one connection hold, or else all of them.
+    pub(crate) fn held_bytes(&self, conn: Option<ConnId>) -> usize {
+        self.0
+            .iter()
+            .filter(|(_, it)| conn.is_none_or(|conn| it.conn == conn))
+            .map(|(_, it)| it.held_bytes())
+            .sum()
     }
 
-    /// The same for those of one connection.
-    pub(crate) fn held_by(&self, conn: ConnId) -> usize {
-        self.slots.iter().flatten().filter(|it| it.conn == conn).map(Gathering::held_bytes).sum()
-    }
-
-    /// The bytes that one of them holds.
     pub(crate) fn bytes_in(&self, slot: u32) -> usize {
-        self.slots[slot as usize].as_ref().map_or(0, Gathering::held_bytes)
+        self.0.get(slot as usize).map_or(0, Gathering::held_bytes)
     }
 
     /// The read of many pages that holds the most.
     pub(crate) fn largest(&self) -> Option<u32> {
-        (0..self.slots.len() as u32)
-            .filter(|&slot| self.slots[slot as usize].as_ref().is_some_and(|it| it.paging.is_some()))
-            .max_by_key(|&slot| self.bytes_in(slot))
+        let paging = self.0.iter().filter(|(_, it)| it.paging.is_some());
+        paging.max_by_key(|(_, it)| it.held_bytes()).map(|(slot, _)| slot as u32)
     }
 
-    /// How many are in the making.
-    #[must_use]
-    pub const fn count(&self) -> usize {
-        self.slots.len() - self.free.len()
+    pub fn count(&self) -> usize {
+        self.0.len()
     }
 }
 
@@ -509,7 +460,7 @@ mod tests {
         assert_eq!(sum.part(0, Reply::Int(0)), Step::Wait);
         assert_eq!(sum.part(0, Reply::Int(5)), Step::Whole);
         assert_eq!(text(&sum), ":7\r\n");
-        let mut failed = gathering(Shape::AllOk, 2);
+        let mut failed = gathering(Shape::Count, 2);
         failed.part(0, Reply::Error(ReplyError::WrongType));
         assert_eq!(failed.part(0, Reply::Ok), Step::Whole);
         assert!(text(&failed).starts_with("-WRONGTYPE"));

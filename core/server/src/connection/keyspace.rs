@@ -199,9 +199,8 @@ impl Sender<'_> {
             return;
         }
         let Some(place) = place else { return self.connections.answer(conn, |encoder| encoder.ok()) };
-        let gathering = self.connections.gather(conn, command, Shape::AllOk, 1);
         let (route, waiter) =
-            (self.cluster.routes.groups()[place], Waiter::Part { gathering, part: place as u32 });
+            (self.cluster.routes.groups()[place], self.connections.take_place(conn, command));
         self.write(
             conn,
             route,

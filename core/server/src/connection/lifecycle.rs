@@ -62,7 +62,7 @@ impl Connections {
         if stopping {
             self.drain(conn);
         } else if !peer.is_local() && access.rejects_remote_clients() {
-            self.refuse_stranger(conn);
+            self.refuse_input(conn, |encoder| encoder.error(STRANGER));
         }
     }
 
@@ -141,11 +141,6 @@ impl Connections {
     pub fn drain_all(&mut self) {
         let all: Vec<ConnId> = self.router.conns.iter().map(|connection| connection.id).collect();
         all.into_iter().for_each(|conn| self.drain(conn));
-    }
-
-    /// Anybody on the network could do anything: nobody from there is let in.
-    fn refuse_stranger(&mut self, conn: ConnId) {
-        self.refuse_input(conn, |encoder| encoder.error(STRANGER));
     }
 
     /// Nothing more of a connection is parsed; what is owed is answered, then it is closed.

@@ -61,12 +61,16 @@ impl Connections {
         }
         connection.monitoring = Monitoring::Soon;
         self.monitors.local.push(conn);
-        let core = self.core.0;
-        self.direct(|traffic| traffic.watched_by(core));
+        self.publish_monitors();
         true
     }
 
-    /// Every core shows what its clients send: from the reply on, the lines come.
+    fn publish_monitors(&mut self) {
+        let (core, count) = (self.core.0, self.monitors.local.len());
+        self.direct(|traffic| traffic.with_monitors(core, count));
+    }
+
+    /// Starts to send lines to a monitor, once every core knows of it.
     pub fn begin_monitoring(&mut self, conn: ConnId) {
         if let Some(connection) = self.router.conns.get_mut(conn)
             && connection.monitoring == Monitoring::Soon
@@ -80,8 +84,7 @@ impl Connections {
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         if std::mem::replace(&mut connection.monitoring, Monitoring::No) != Monitoring::No {
             self.monitors.local.retain(|&monitor| monitor != conn);
-            let core = self.core.0;
-            self.direct(|traffic| traffic.unwatched_by(core));
+            self.publish_monitors();
         }
     }
 
@@ -117,7 +120,7 @@ impl Connections {
         }
         let lines = std::mem::take(&mut self.monitors.shown);
         let traffic = self.monitors.traffic.snapshot().clone();
-        for core in traffic.watching().filter(|&core| core != self.core.0) {
+        for core in traffic.monitors.keys().copied().filter(|&core| core != self.core.0) {
             // No line of many is left out in silence: without room for them the monitors there are closed.
             let whole = lines.len() <= MONITOR_BYTES_MAX && self.router.transit.has_room(0, lines.len());
             let mut message = outbox.buffer();
@@ -144,27 +147,11 @@ impl Connections {
 }
 
 impl Traffic {
-    /// The same with one more monitor on a core.
-    fn watched_by(&self, core: u16) -> Self {
+    /// The same with another number of monitors on a core.
+    fn with_monitors(&self, core: u16, count: usize) -> Self {
         let mut changed = self.clone();
-        *changed.monitors.entry(core).or_default() += 1;
+        changed.monitors.insert(core, count);
+        changed.monitors.retain(|_, count| *count > 0);
         changed
-    }
-
-    /// The same with one less.
-    fn unwatched_by(&self, core: u16) -> Self {
-        let mut changed = self.clone();
-        let left = changed.monitors.get(&core).map_or(0, |count| count - 1);
-        if left == 0 {
-            changed.monitors.remove(&core)
-        } else {
-            changed.monitors.insert(core, left)
-        };
-        changed
-    }
-
-    /// Cores with monitors.
-    fn watching(&self) -> impl Iterator<Item = u16> + '_ {
-        self.monitors.keys().copied()
     }
 }

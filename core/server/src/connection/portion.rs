@@ -22,14 +22,13 @@ use pinion_state::Read;
 
 use crate::connection::conn::Connection;
 
-/// Commands of a portion.
 pub const COMMANDS_MAX: usize = 2_048;
-/// Of these, what is left for clients with long replies.
+/// The commands that remain for clients with long replies.
 pub const LONG_COMMANDS_MIN: usize = 128;
-/// Commands that one counts for which every core is asked about: INFO takes a tenth of a millisecond.
+/// The charge for a command that asks every core. INFO takes 0.1 ms.
 const REPORT_COMMANDS: usize = 256;
-/// Bytes of long replies, made or awaited from siblings, after which no more are asked for: everybody waits while they are copied
-/// and sent. Beside 50 clients that asked for 16 MiB each, the p99 of short requests was 11 ms with 512 KiB, 3 to 4 ms with this.
+/// All clients wait while long replies are copied and sent. Beside 50 clients that read 16 MiB each, the p99 of
+/// short requests is 3 to 4 ms with this limit, and 11 ms with 512 KiB.
 pub const LONG_REPLY_BYTES_MAX: usize = 128 << 10;
 
 /// Bytes of replies that were made while a portion was taken in.
@@ -48,7 +47,7 @@ impl Made {
 
 /// Bytes of replies that are expected before they are made.
 const UNSEEN_BYTES_MAX: usize = 512 << 10;
-/// Commands after which replies are made in any case: so many long ones may come as a surprise.
+/// Queued reads run after this many commands, because any of them may have a long reply.
 pub const UNSEEN_COMMANDS_MAX: usize = 16;
 
 /// The used part of a per-turn budget.
@@ -95,31 +94,30 @@ impl Portion {
         self.commands = 0;
     }
 
-    /// Goes on to those with long replies: however much others have asked for, there is room for a few.
+    /// Leaves room for a few commands with long replies.
     pub const fn go_on_with_long(&mut self) {
         if self.commands > COMMANDS_MAX - LONG_COMMANDS_MIN {
             self.commands = COMMANDS_MAX - LONG_COMMANDS_MIN;
         }
     }
 
-    /// Whether replies are to be made before more is taken in.
+    /// Whether the queued reads must run before more is parsed.
     #[inline]
     pub const fn wants_look(&self) -> bool {
         self.unseen_bytes >= UNSEEN_BYTES_MAX
     }
 
-    /// Notes that they were.
     pub const fn look(&mut self) {
         self.unseen_bytes = 0;
     }
 
-    /// Whether nothing more is taken in but long replies, when this was made.
+    /// Whether only commands with long replies may still begin.
     #[inline]
     pub fn is_full(&self, made: Made) -> bool {
         self.commands >= COMMANDS_MAX || made.short >= REPLY_BYTES_MAX
     }
 
-    /// Whether no more long replies are asked for, when this was made and so many bytes are awaited.
+    /// Whether commands with long replies must wait.
     #[inline]
     pub fn is_full_of_long(&self, made: Made, awaited_bytes: usize) -> bool {
         self.commands >= COMMANDS_MAX || made.long + awaited_bytes >= LONG_REPLY_BYTES_MAX

@@ -2,10 +2,8 @@
 
 use pinion_command::{Grid, LatencyAsk};
 
-/// What is made of the answers of all cores.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// PINION STAGES.
     Stages,
     /// Something that every core has done: PINION STAGES RESET, PINION FLUSH.
     Done,
@@ -15,11 +13,9 @@ pub enum Report {
     Slowness(Slowness),
     /// PINION LATENCY, of these families; none: of all.
     Latency(Vec<Vec<u8>>),
-    /// PINION STORAGE.
     Storage,
     /// PINION GROUPS, from this one on.
     Groups(u32),
-    /// PINION GROUP.
     Group,
     /// LATENCY, with its words.
     Spikes(LatencyAsk, Vec<Vec<u8>>),
@@ -33,14 +29,11 @@ pub enum Report {
     Counted(usize),
     /// ACL LOG.
     Denials {
-        /// Entries, at most.
         count: usize,
     },
-    /// Something that was carried out beside the cores.
+    /// The result of a blocking job.
     BlockingJob,
-    /// MEMORY STATS.
     MemoryStats,
-    /// MEMORY DOCTOR.
     MemoryDoctor,
     /// PINION KEYVIZ.
     HeatMap(Grid),
@@ -49,7 +42,7 @@ pub enum Report {
 /// How the answers of all cores about their clients become one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// Lines, one behind the other.
+    /// Their lines are concatenated.
     Lines,
     /// How many clients were concerned.
     Count,
@@ -61,15 +54,9 @@ pub enum Told {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slowness {
     /// SLOWLOG GET.
-    Log {
-        /// Entries, at most.
-        count: usize,
-    },
+    Log { count: usize },
     /// SLOWLOG LEN.
     Len,
     /// PINION SLOWEST.
-    Slowest {
-        /// Requests, at most.
-        count: usize,
-    },
+    Slowest { count: usize },
 }

@@ -18,7 +18,7 @@ mod output;
 mod overflow;
 mod parked;
 mod record;
-mod remote;
+
 mod reports;
 mod retry;
 mod room;
@@ -54,22 +54,17 @@ use super::gathering::{Gatherings, Step};
 use super::parked::{Outcome, Probed};
 use super::portion::Made;
 
-/// Memory that an awaited reply may take: its place, its flight, the read of the disk behind it.
+/// The memory of an unanswered command, including its disk read.
 const AWAITED_BYTES: usize = 2 << 10;
-/// An array is encoded in memory that is kept for the next one, up to so many bytes.
+/// The buffer for arrays is kept up to this size.
 const SCRATCH_BYTES_MAX: usize = 256 << 10;
-/// Buffers for the replies of a turn that are kept for the next; more are made when they are needed.
+/// The most send buffers that are kept between turns.
 const BUFFERS_MAX: usize = 128;
-/// Replies that may be awaited on any core.
+/// A core is never crowded with fewer unanswered commands.
 const AWAITED_MIN: usize = 1 << 10;
 
 /// Replies up to this length are never refused: an error would be no shorter.
 const SHORT_REPLY_BYTES: usize = 256;
-
-/// What counts of a reply that is expected: long ones do.
-const fn long_bytes(expected: usize) -> usize {
-    if expected >= LONG_BYTES { expected } else { 0 }
-}
 
 fn refuse(encoder: &mut Encoder<'_>) {
     // The words are the same for every command.
@@ -80,32 +75,21 @@ fn refuse(encoder: &mut Encoder<'_>) {
 /// A page that a gathering needs next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextPage {
-    /// The gathering.
     pub gathering: u32,
-    /// Its part, which names the group.
     pub part: u32,
-    /// Where the page begins.
     pub cursor: u64,
 }
 
-/// An array or page of which parts are still to come, back to back.
+/// An array or a page whose elements are still arriving. They arrive without a gap.
 struct Open {
     flight: u32,
     index: u32,
     waiter: Waiter,
-    head: HeadKind,
-    next: u32,
-    len: u32,
-    /// Value bytes so far.
-    bytes: usize,
-    /// Why the whole is refused, if it is: an element failed, or the values exceed the budget.
+    head: Reply<'static>,
+    missing: u32,
+    value_bytes: usize,
+    /// Why the whole is refused: an element has failed, or the values exceed the budget.
     refused: Option<ReplyError>,
-}
-
-#[derive(Clone, Copy)]
-enum HeadKind {
-    Array,
-    Page { cursor: u64 },
 }
 
 /// Consecutive replies that have left towards their client in this turn, and that are counted alike.
@@ -120,15 +104,11 @@ struct Left {
 pub struct ReplyRouter {
     core: CoreId,
     cores: u16,
-    /// The connections of this core.
     pub conns: Conns,
-    /// The flights of this core.
     pub flights: Flights<Waiter>,
-    /// Replies in the making.
     pub gatherings: Gatherings,
-    /// Gatherings whose last part came and that somebody else must encode.
+    /// The complete reports, which the admin module encodes.
     pub reports: Vec<u32>,
-    /// Pages to be asked for.
     pub next_pages: Vec<NextPage>,
     /// What the leaders of data groups have answered to WAIT; `None`: an error.
     pub counted: Vec<(u32, Option<Copies>)>,
@@ -143,9 +123,7 @@ pub struct ReplyRouter {
     /// The requests that came back because their routes were outdated.
     displaced: Displacements,
     streamed: streamed::StreamedReplies,
-    /// What was counted.
     pub counters: Counters,
-    /// The same by command.
     pub command_stats: CommandStats,
     open: Option<Open>,
     scratch: Vec<u8>,
@@ -155,10 +133,10 @@ pub struct ReplyRouter {
     /// Those of the last turn.
     measured: Vec<Measured>,
     last_turn: LastTurn,
-    /// What the ways to followers and their disks took in this turn, in nanoseconds.
+    /// The network and disk times of this turn's replications, in nanoseconds.
     pub replicated: Vec<[u64; 2]>,
-    /// Connections to which something happened in this turn.
-    listed: Vec<ConnId>,
+    /// The connections that the end of this turn settles.
+    pub(super) listed: Vec<ConnId>,
     /// Reply bytes that clients have not taken, over all connections.
     unsent_bytes: usize,
     /// Reply bytes that were made since the intake began with a portion.
@@ -178,23 +156,19 @@ pub struct ReplyRouter {
     buffers: Vec<Vec<u8>>,
     /// For those of them that await many bytes.
     large_buffers: Vec<Vec<u8>>,
-    /// Whether replies had exhausted the memory that could be reserved for them when the last turn
-    /// ended.
+    /// Whether the memory for replies was full at the end of the last turn.
     full: bool,
     /// Whether a reply was refused for replies that clients do not take.
     pressed: Option<Urgency>,
     /// Replies to and from sibling cores that were not read yet.
     pub transit: Transit,
     /// Replies to other cores and nodes.
-    responder: Responder,
+    pub(crate) responder: Responder,
     /// The input of the pub/sub bus.
     pub(crate) feed: Feed,
 }
 
 impl ReplyRouter {
-    /// The router of `core`, one of `cores`. When no more memory can be reserved for send buffers,
-    /// replies with values become errors.
-    #[must_use]
     pub fn new(core: CoreId, cores: u16, budgets: &Budgets) -> Self {
         let awaited_max = (budgets.proposals.reservation().bytes() / AWAITED_BYTES).max(AWAITED_MIN);
         Self {
@@ -250,27 +224,11 @@ impl ReplyRouter {
         }
     }
 
-    /// The connections listed in this turn; the list is given back with [`ReplyRouter::listed_done`].
-    pub fn take_listed(&mut self) -> Vec<ConnId> {
-        std::mem::take(&mut self.listed)
-    }
-
-    /// Gives the list back, empty.
-    pub fn listed_done(&mut self, mut listed: Vec<ConnId>) {
-        listed.clear();
-        if self.listed.is_empty() {
-            self.listed = listed;
-        }
-    }
-
     /// Reply bytes that clients have not taken.
-    #[must_use]
     pub const fn unsent_bytes(&self) -> usize {
         self.unsent_bytes
     }
 
-    /// Reply bytes that were made for siblings in this turn.
-    #[must_use]
     pub const fn outgoing_bytes(&self) -> usize {
         self.responder.outgoing_bytes()
     }
@@ -278,20 +236,17 @@ impl ReplyRouter {
     /// The connection of a command that reads, with the reply noted that it awaits.
     pub fn reader(&mut self, conn: ConnId) -> Option<&Connection> {
         let connection = self.conns.get_mut(conn)?;
-        let bytes = long_bytes(connection.expect_reply());
+        let bytes = Some(connection.expect_reply()).filter(|&bytes| bytes >= LONG_BYTES).unwrap_or(0);
         connection.awaited_long_bytes += bytes;
         self.awaited_bytes += bytes;
         Some(connection)
     }
 
-    /// Bytes of long replies that are expected.
-    #[must_use]
     pub const fn awaited_bytes(&self) -> usize {
         self.awaited_bytes
     }
 
-    /// Whether so much is owed to clients, or awaited by them, that each may ask for a little only.
-    #[must_use]
+    /// Whether each client gets a lower limit, because reply memory is full or many commands are unanswered.
     pub fn is_crowded(&self) -> bool {
         self.full || self.flights.is_crowded_with(self.gatherings.count())
     }
@@ -301,7 +256,7 @@ impl ReplyRouter {
         self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
     }
 
-    /// Keeps a buffer for whoever is answered next, in place of one that was sent.
+    /// Replaces a buffer that was sent.
     pub fn keep_buffer(&mut self, buffer: impl FnOnce() -> Vec<u8>) {
         if self.buffers.len() < BUFFERS_MAX {
             self.buffers.push(buffer());
@@ -317,14 +272,12 @@ impl ReplyRouter {
         }
     }
 
-    /// Bytes that may yet be left untaken before that is half of what this core can have for replies.
-    #[must_use]
+    /// The unread bytes that fit before half of this core's reply memory is used.
     pub fn spare_bytes(&self) -> usize {
         (self.send_buffers.reservation().bytes_in_reach() / 2).saturating_sub(self.unsent_bytes)
     }
 
     /// Whether replies of this core take from what siblings could use.
-    #[must_use]
     pub const fn takes_from_siblings(&self) -> bool {
         self.send_buffers.reservation().is_above_floor()
             || self.send_buffers.borrower().is_some()
@@ -341,31 +294,40 @@ impl ReplyRouter {
         if self.flights.retries().is_some() && self.drop_for_retry(flight, index, waiter, reply) {
             return;
         }
-        let (head, len) = match (reply, waiter) {
-            (Reply::Array(len), _) => (HeadKind::Array, len),
+        if let Some(open) = self.open(flight, index, waiter, reply) {
+            if let Waiter::Conn { conn, .. } = waiter
+                && let Some(connection) = self.conns.get(conn)
+            {
+                self.scratch.clear();
+                Encoder::new(&mut self.scratch, connection.protocol()).array(open.missing as usize);
+            }
+            return self.keep_open(open);
+        }
+        if let Reply::Nested(_) = reply
+            && let Some(first) = Displaced::of(reply).and_then(|it| it.operation.as_next_chunk())
+        {
+            return self.open_streamed(waiter, (flight, index), first);
+        }
+        self.finish(waiter, flight, reply);
+    }
+
+    /// The state of a reply that its elements will follow.
+    #[inline]
+    fn open(&mut self, flight: u32, index: u32, waiter: Waiter, reply: Reply<'_>) -> Option<Open> {
+        let (head, missing) = match (reply, waiter) {
+            (Reply::Array(len), _) => (Reply::Array(len), len),
             (Reply::Page { cursor, count }, Waiter::Part { gathering, .. })
                 if self.gatherings.get_mut(gathering).has_items() =>
             {
-                (HeadKind::Page { cursor }, count)
+                (Reply::Page { cursor, count }, count)
             }
-            (Reply::Nested(_), _)
-                if let Some(first) = Displaced::of(reply).and_then(|it| it.operation.as_next_chunk()) =>
-            {
-                return self.open_streamed(waiter, (flight, index), first);
-            }
-            _ => return self.finish(waiter, flight, reply),
+            _ => return None,
         };
-        self.begin(Open { flight, index, waiter, head, next: 0, len, bytes: 0, refused: None });
+        Some(Open { flight, index, waiter, head, missing, value_bytes: 0, refused: None })
     }
 
-    fn begin(&mut self, open: Open) {
-        if let Waiter::Conn { conn, .. } = open.waiter
-            && let Some(connection) = self.conns.get(conn)
-        {
-            self.scratch.clear();
-            Encoder::new(&mut self.scratch, connection.protocol()).array(open.len as usize);
-        }
-        if open.len == 0 { self.close(&open) } else { self.open = Some(open) }
+    fn keep_open(&mut self, open: Open) {
+        if open.missing == 0 { self.close(&open) } else { self.open = Some(open) }
     }
 
     fn element(&mut self, mut open: Open, flight: u32, index: u32, reply: Reply<'_>) {
@@ -373,17 +335,19 @@ impl ReplyRouter {
         match reply {
             Reply::Error(error) => open.refused = open.refused.or(Some(error)),
             // What a gathering holds is counted with it.
-            Reply::Bulk(bytes) if matches!(open.waiter, Waiter::Conn { .. }) => open.bytes += bytes.len(),
+            Reply::Bulk(bytes) if matches!(open.waiter, Waiter::Conn { .. }) => {
+                open.value_bytes += bytes.len()
+            }
             _ => {}
         }
-        if open.refused.is_none() && !self.admits_part(open.waiter, open.bytes) {
+        if open.refused.is_none() && !self.admits_part(open.waiter, open.value_bytes) {
             open.refused = Some(ReplyError::Overloaded);
         }
         if open.refused.is_none() {
             self.encode_element(&open, reply);
         }
-        open.next += 1;
-        if open.next == open.len { self.close(&open) } else { self.open = Some(open) }
+        open.missing -= 1;
+        self.keep_open(open);
     }
 
     fn encode_element(&mut self, open: &Open, reply: Reply<'_>) {
@@ -399,14 +363,7 @@ impl ReplyRouter {
                 gathering.element(part, reply);
                 self.gathered_bytes += gathering.held_bytes() - before;
             }
-            Waiter::Census { .. }
-            | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. }
-            | Waiter::Chunk { .. }
-            | Waiter::Parked { .. }
-            | Waiter::Attempt { .. }
-            | Waiter::Discarded
-            | Waiter::Answered => {
+            _ => {
                 unreachable!("such a waiter opens no array")
             }
         }
@@ -426,31 +383,13 @@ impl ReplyRouter {
             self.counters.replies_refused += 1;
             return self.finish(open.waiter, open.flight, Reply::Error(error));
         }
-        match open.waiter {
-            Waiter::Conn { conn, place, command } => {
-                let encoded = std::mem::take(&mut self.scratch);
-                self.fill(conn, place, command, open.flight, encoded.len(), |encoder| encoder.raw(&encoded));
-                if encoded.capacity() <= SCRATCH_BYTES_MAX {
-                    self.scratch = encoded;
-                }
-            }
-            Waiter::Part { .. } => {
-                let head = match open.head {
-                    HeadKind::Array => Reply::Array(open.len),
-                    HeadKind::Page { cursor } => Reply::Page { cursor, count: open.len },
-                };
-                self.finish(open.waiter, open.flight, head);
-            }
-            Waiter::Census { .. }
-            | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. }
-            | Waiter::Chunk { .. }
-            | Waiter::Parked { .. }
-            | Waiter::Attempt { .. }
-            | Waiter::Discarded
-            | Waiter::Answered => {
-                unreachable!("such a waiter opens no array")
-            }
+        let Waiter::Conn { conn, place, command } = open.waiter else {
+            return self.finish(open.waiter, open.flight, open.head);
+        };
+        let encoded = std::mem::take(&mut self.scratch);
+        self.fill(conn, place, command, open.flight, encoded.len(), |encoder| encoder.raw(&encoded));
+        if encoded.capacity() <= SCRATCH_BYTES_MAX {
+            self.scratch = encoded;
         }
     }
 
@@ -587,7 +526,7 @@ impl ReplyRouter {
         }
     }
 
-    /// As [`ReplyRouter::answer_here`], with a reply that was encoded elsewhere and may be large.
+    /// Like [`ReplyRouter::answer_here`], for an encoded reply that may be too long.
     pub fn answer_encoded(&mut self, conn: ConnId, start_ticks: u64, flight: u32, encoded: &[u8]) {
         if encoded.len() <= SHORT_REPLY_BYTES || self.admits(conn, encoded.len()) {
             return self.answer_here(conn, start_ticks, flight, |encoder| encoder.raw(encoded));
@@ -610,7 +549,7 @@ impl ReplyRouter {
         }
     }
 
-    /// Sends bytes that answer nothing, between two replies. Answers whether there is room for them.
+    /// Sends a push between two replies. Returns false if there is no room for it.
     pub fn push(&mut self, conn: ConnId, bytes: &[u8]) -> bool {
         let admitted = self.admits_message(conn, bytes.len());
         if admitted && let Some(connection) = self.conns.get_mut(conn) {
@@ -638,20 +577,16 @@ impl ReplyRouter {
         self.fill_counted(conn, place, flight, encode_reply);
     }
 
-    /// Ends a connection's ring: what is owed to it is dropped when it comes.
+    /// Drops the replies of a connection, including those that still arrive.
     pub fn abandon(&mut self, conn: ConnId) {
         let Some(connection) = self.conns.get_mut(conn) else { return };
         let bytes = connection.out.len() + connection.ring.early_bytes();
         connection.out = Vec::new();
-        connection.ring.abandon(|left| self.flights.release(left.flight), |_| ());
+        connection.ring.abandon(|left| self.flights.release(left.flight));
         self.forget_awaited(conn);
         self.sent(bytes);
     }
 
-    /// What must hold.
-    ///
-    /// # Panics
-    /// When it does not.
     pub fn check(&self) {
         assert!(self.open.is_none(), "an array lacks elements");
         self.flights.check();
@@ -661,7 +596,11 @@ impl ReplyRouter {
         assert_eq!(held, self.unsent_bytes, "reply bytes are counted wrongly");
         let awaited: usize = self.conns.iter().map(|conn| conn.awaited_long_bytes).sum();
         assert_eq!(awaited, self.awaited_bytes, "awaited bytes are counted wrongly");
-        assert_eq!(self.gatherings.held_bytes(), self.gathered_bytes, "gathered bytes are counted wrongly");
+        assert_eq!(
+            self.gatherings.held_bytes(None),
+            self.gathered_bytes,
+            "gathered bytes are counted wrongly"
+        );
     }
 }
 

@@ -87,7 +87,7 @@ impl Sender<'_> {
         if router.flights.retries().is_some()
             && let Some(connection) = router.conns.get_mut(conn)
         {
-            connection.reads.note(read, &connection.ring);
+            connection.reads.note(connection.replica_reads.is_some().then_some(read), &connection.ring);
         }
         let (mut buffer, mut wrapped) = (Vec::new(), None);
         let read = if database == 0 { read } else { wrapped.insert(read.in_database(database, &mut buffer)) };

@@ -9,11 +9,11 @@ use super::conn::Phase;
 impl Connections {
     /// Settles every connection to which something happened. Answers whether input waits that could be parsed at once.
     pub fn settle(&mut self, rules: &ClientRules, outbox: &mut Outbox) -> bool {
-        let listed = self.router.take_listed();
-        for &conn in &listed {
-            self.settle_one(conn, rules, outbox);
+        let mut listed = std::mem::take(&mut self.router.listed);
+        listed.drain(..).for_each(|conn| self.settle_one(conn, rules, outbox));
+        if self.router.listed.is_empty() {
+            self.router.listed = listed;
         }
-        self.router.listed_done(listed);
         self.ration_receives(outbox);
         let crowded = self.router.is_crowded();
         let relieved = !crowded && self.intake.was_crowded && !self.intake.backlog.is_empty();

@@ -24,23 +24,21 @@ use super::Connections;
 use super::conn::{Connection, Monitoring, Phase, UNSENT_BYTES_MAX};
 use super::pressure::is_long_ago;
 
-/// Looks at connections that are gone are dropped when there are so many more looks than connections.
+/// The timers of closed connections are dropped when there are this many.
 const STALE_LOOKS_MAX: usize = 1_024;
 
-/// A client that is not received from, and takes nothing for so many milliseconds, is taken to be still sending; for as many more
-/// with each doubling of what it has left. One that reads slowly seems to take nothing between two sends, and shall not get much by it.
+/// A stopped client that reads nothing for this long counts as still sending. The time grows by as much with each
+/// doubling of its unread output, so that a slow reader gains little.
 const DEADLOCK_MILLIS: u64 = 250;
-/// A core excuses one client in so many milliseconds: the replies that follow are there before the next one is judged.
+/// A core excuses one client in this time, so that it sees the resulting replies before the next.
 const EXCUSE_MILLIS: u64 = 5;
 /// A refused request has ended when its client has sent nothing for this many milliseconds.
 const DISCARD_SILENCE_MILLIS: u64 = 1_000;
 /// After a refused reply, the reads of its connection run one at a time for this many milliseconds.
 const THROTTLE_MILLIS: u64 = 10_000;
 
-/// What a look is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum For {
-    /// Silence.
     Silence,
     /// Replies above the soft limit.
     Untaken,
@@ -52,7 +50,7 @@ enum For {
     Throttle,
 }
 
-/// When which connection is looked at.
+/// The timers of a core's connections.
 #[derive(Default)]
 pub struct Timeouts {
     looks: BinaryHeap<Reverse<(Mono, ConnId, For)>>,
@@ -63,7 +61,6 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    /// When a connection is looked at next.
     pub fn next_look(&self) -> Option<Mono> {
         self.looks.peek().map(|Reverse((due, ..))| *due)
     }
@@ -229,7 +226,7 @@ impl Connections {
         self.cut(conn);
     }
 
-    /// Holds a connection with this many untaken bytes, or with some above the soft limit before, against the limits.
+    /// Applies `client-output-buffer-limit`.
     #[cold]
     pub fn limit_untaken(&mut self, conn: ConnId, rules: &ClientRules) {
         let Some(connection) = self.router.conns.get_mut(conn) else { return };

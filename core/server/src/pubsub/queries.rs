@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use pinion_cluster::exchange::Collector as _;
 use pinion_cluster::waiter::SequenceNumber;
 use pinion_command::{Grid, PubSubAsk, Tracking};
 use pinion_metrics::stages::Stage;

@@ -120,7 +120,7 @@ impl Core {
         }));
         let (request, to) =
             (OwnedRequest::from_parts(bytes, &ends), ReplyTo { core: from, slot: flight, index: 0 });
-        self.connections.router.begin_foreign(from, flight);
+        self.connections.router.responder.begin_foreign(from, flight);
         // The later scripts of a pipeline have their own limit.
         if is_first && self.coordinator.is_full() {
             self.coordinator.stop_pipeline((from, ConnId { slot, generation }));

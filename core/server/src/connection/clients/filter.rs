@@ -1,6 +1,4 @@
 //! Which clients CLIENT LIST and CLIENT KILL mean.
-//!
-//! To another core a filter travels as one byte of a kind and then, for all but [`NOBODY`], a length and as many bytes.
 
 use std::collections::BTreeSet;
 
@@ -10,50 +8,34 @@ use pinion_protocol::resp::Request;
 
 use crate::connection::conn::Connection;
 
-const ID: u8 = 0;
-const PEER: u8 = 1;
-const LOCAL: u8 = 2;
-const USER: u8 = 3;
-const SPARED: u8 = 4;
-const ASKING: u8 = 5;
-const NOBODY: u8 = 6;
-const SUBSCRIBES: u8 = 7;
-const AGE: u8 = 8;
-
-/// Which clients are meant: those to which everything that is said applies.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The conditions that a client must all meet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Filter {
-    /// One of these numbers; none: any.
-    pub ids: BTreeSet<u64>,
-    /// This address.
-    pub peer: Option<Vec<u8>>,
-    /// Connected to this address.
-    pub local: Option<Vec<u8>>,
-    /// Logged in as this user.
+    /// If it is empty, any id matches.
+    ids: BTreeSet<u64>,
+    peer: Option<Vec<u8>>,
+    local: Option<Vec<u8>>,
     pub user: Option<Vec<u8>>,
-    /// Any but this one.
-    pub spared: Option<u64>,
-    /// Who asks. It may be meant, too.
-    pub asking: Option<u64>,
-    /// A type that no client here has.
-    pub nobody: bool,
-    /// Whether it has a subscription.
-    pub subscribes: Option<bool>,
-    /// Connected for at least this many seconds.
+    /// The client that SKIPME excludes.
+    spared: Option<u64>,
+    asking: Option<u64>,
+    /// Set for a type that no client of this server has.
+    nobody: bool,
+    subscribes: Option<bool>,
+    /// The least age of the connection.
     age_seconds: Option<u64>,
 }
 
 impl Filter {
     /// Whether this is who asks.
-    #[must_use]
     pub fn is_asking(&self, connection: &Connection) -> bool {
         self.asking == Some(connection.session.client.id)
     }
 
     /// Whether a client is meant. One that is being closed is not there any more.
-    #[must_use]
-    pub fn means(&self, connection: &Connection) -> bool {
+    pub fn means(&self, connection: &Connection, now: pinion_io::Mono) -> bool {
         let session = &connection.session;
+        let age_seconds = (now.0 / 1_000_000).saturating_sub(session.since_ms) / 1_000;
         let is = |wanted: &Option<Vec<u8>>, address: &dyn std::fmt::Display| {
             wanted.as_ref().is_none_or(|wanted| address.to_string().as_bytes() == wanted)
         };
@@ -63,14 +45,9 @@ impl Filter {
             && (self.ids.is_empty() || self.ids.contains(&session.client.id))
             && self.spared != Some(session.client.id)
             && self.user.as_ref().is_none_or(|user| session.user() == user)
+            && self.age_seconds.is_none_or(|least| age_seconds >= least)
             && is(&self.peer, &session.peer)
             && is(&self.local, &session.local)
-    }
-
-    /// Whether a client passes MAXAGE, which [`Filter::means`] cannot check.
-    pub(crate) fn is_old_enough(&self, connection: &Connection, now: pinion_io::Mono) -> bool {
-        let age_seconds = (now.0 / 1_000_000).saturating_sub(connection.session.since_ms) / 1_000;
-        self.age_seconds.is_none_or(|least| age_seconds >= least)
     }
 
     /// CLIENT LIST [TYPE type | ID id ...].
@@ -111,58 +88,13 @@ impl Filter {
         }
     }
 
-    /// The user that it names.
-    #[must_use]
-    pub fn user(&self) -> Option<&[u8]> {
-        self.user.as_deref()
-    }
-
-    /// Appends it, for a sibling core.
+    /// Appends it to a message for a sibling core.
     pub fn write(&self, out: &mut Vec<u8>) {
-        let mut put = |kind: u8, bytes: &[u8]| {
-            out.push(kind);
-            out.extend_from_slice(&(bytes.len() as u64).to_le_bytes());
-            out.extend_from_slice(bytes);
-        };
-        self.ids.iter().for_each(|id| put(ID, &id.to_le_bytes()));
-        for (kind, text) in [(PEER, &self.peer), (LOCAL, &self.local), (USER, &self.user)] {
-            text.iter().for_each(|text| put(kind, text));
-        }
-        self.spared.iter().for_each(|id| put(SPARED, &id.to_le_bytes()));
-        self.asking.iter().for_each(|id| put(ASKING, &id.to_le_bytes()));
-        self.age_seconds.iter().for_each(|seconds| put(AGE, &seconds.to_le_bytes()));
-        self.subscribes.iter().for_each(|&subscribes| put(SUBSCRIBES, &[subscribes.into()]));
-        if self.nobody {
-            put(NOBODY, b"");
-        }
+        serde_json::to_writer(out, self).expect("writing to memory does not fail");
     }
 
-    /// What [`Filter::write`] wrote.
-    ///
-    /// # Panics
-    /// When it did not.
-    #[must_use]
-    pub fn read(mut bytes: &[u8]) -> Self {
-        let mut filter = Self::default();
-        while let Some((&kind, rest)) = bytes.split_first() {
-            let (len, rest) = rest.split_first_chunk().expect("a filter of another version");
-            let (value, rest) = rest.split_at(u64::from_le_bytes(*len) as usize);
-            let id = || u64::from_le_bytes(value.try_into().expect("numbers have eight bytes"));
-            match kind {
-                ID => drop(filter.ids.insert(id())),
-                PEER => filter.peer = Some(value.to_vec()),
-                LOCAL => filter.local = Some(value.to_vec()),
-                USER => filter.user = Some(value.to_vec()),
-                SPARED => filter.spared = Some(id()),
-                ASKING => filter.asking = Some(id()),
-                AGE => filter.age_seconds = Some(id()),
-                SUBSCRIBES => filter.subscribes = Some(value == [1]),
-                NOBODY => filter.nobody = true,
-                _ => panic!("a sibling core sent an unknown part {kind} of a filter"),
-            }
-            bytes = rest;
-        }
-        filter
+    pub fn read(bytes: &[u8]) -> Self {
+        serde_json::from_slice(bytes).expect("a sibling core has written it")
     }
 }
 

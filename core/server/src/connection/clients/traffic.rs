@@ -7,12 +7,10 @@ use std::collections::BTreeMap;
 
 use pinion_io::Mono;
 
-/// No command is carried out before the end, or none that writes.
+/// A CLIENT PAUSE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause {
-    /// Its end.
     pub until: Mono,
-    /// Whether reads go on.
     pub writes_only: bool,
 }
 
@@ -22,12 +20,11 @@ pub struct Traffic {
     /// The last pause, which may be over.
     pub pause: Option<Pause>,
     /// How many monitors each core has, of those that have any.
-    pub monitors: BTreeMap<u16, u32>,
+    pub monitors: BTreeMap<u16, usize>,
 }
 
 impl Traffic {
     /// The same with another pause. One that is not over is made stronger and longer, never weaker or shorter.
-    #[must_use]
     pub fn paused(&self, more: Pause, now: Mono) -> Self {
         let pause = match self.pause.filter(|pause| now < pause.until) {
             Some(pause) => Pause {
@@ -40,7 +37,6 @@ impl Traffic {
     }
 
     /// The same without a pause.
-    #[must_use]
     pub fn going_on(&self) -> Self {
         Self { pause: None, ..self.clone() }
     }

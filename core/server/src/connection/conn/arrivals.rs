@@ -16,7 +16,6 @@ pub struct Arrivals {
 
 impl Arrivals {
     /// When the last byte of the command in hand was read.
-    #[must_use]
     pub const fn ticks(&self) -> u64 {
         self.ticks
     }

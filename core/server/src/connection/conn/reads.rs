@@ -26,10 +26,11 @@ pub struct PendingReads {
 }
 
 impl PendingReads {
-    /// Notes a read of the newest command in `ring`.
+    /// Notes a read of the newest command in `ring`. Only the replica read modes need its keys.
     #[inline(never)]
-    pub fn note(&mut self, read: &Read<'_>, ring: &ReplyRing) {
+    pub fn note(&mut self, read: Option<&Read<'_>>, ring: &ReplyRing) {
         let (place, before) = (SequenceNumber(ring.next_place().0.wrapping_sub(1)), self.keys.len());
+        let Some(read) = read else { return self.any_key = Some(place) };
         let (limit, mut count) = (REQUEST_KEYS_MAX.min(KEYS_MAX - before), 0);
         read.for_each_key(|key| {
             count += 1;

@@ -19,11 +19,9 @@ use pinion_protocol::resp::Request;
 pub struct Passed {
     /// When the last byte of its command was read, in ticks.
     pub start_ticks: u64,
-    /// The flight that carried it.
     pub flight: u32,
     /// What it is counted for.
     pub label: Label,
-    /// Whether it is an error.
     pub failed: bool,
 }
 
@@ -31,14 +29,13 @@ pub struct Passed {
 struct Entry {
     start_ticks: u64,
     flight: u32,
-    /// Where its reply stands in `early`. Until it is there, `len` is [`WAITING`], and these are the bytes that are awaited.
+    /// The offset of its reply in `early`. While `len` is [`WAITING`], the expected length instead.
     at: usize,
     len: usize,
     label: Label,
     failed: bool,
     /// Its client does not want the reply.
     muted: bool,
-    /// Whether its command writes.
     is_write: bool,
     /// Bytes of its sketch.
     sketch: u16,
@@ -64,8 +61,6 @@ impl Sketch {
         self.len += next.len;
     }
 
-    /// Whether nothing was kept.
-    #[must_use]
     pub const fn is_empty(self) -> bool {
         self.len == 0
     }
@@ -82,7 +77,7 @@ const PLACES_KEPT: usize = 64;
 /// Bytes of sketches that an idle connection may keep room for.
 const SKETCH_BYTES_KEPT: usize = 1 << 10;
 
-/// Writes a reply, of which nothing stays if it is muted. Answers whether it is an error.
+/// Writes a reply, unless it is muted. Returns whether it is an error.
 #[inline]
 fn write(muted: bool, into: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
     let at = into.len();
@@ -120,36 +115,30 @@ pub struct ReplyRing {
     awaited_bytes: usize,
     /// The places of writes whose replies have not come.
     awaited_writes: usize,
-    /// Nobody waits for what is owed any more.
     abandoned: bool,
 }
 
 impl ReplyRing {
     /// Commands that have not been answered, or whose answer waits for an earlier one.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether nothing is owed.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Bytes of replies that wait for an earlier one.
-    #[must_use]
     pub const fn early_bytes(&self) -> usize {
         self.early_live + self.withheld.len()
     }
 
     /// Bytes of replies that have not come, as far as they were [expected](Self::expect).
-    #[must_use]
     pub const fn awaited_bytes(&self) -> usize {
         self.awaited_bytes
     }
 
-    /// Has the newest place await a reply of so many bytes, if it awaits nothing yet. Answers whether it does now.
+    /// Sets the expected length of the newest reply. Returns false if it has one already.
     pub fn expect(&mut self, bytes: usize) -> bool {
         let newest = self.entries.back_mut().filter(|entry| entry.len == WAITING && entry.at == 0);
         let Some(entry) = newest else { return false };
@@ -168,19 +157,18 @@ impl ReplyRing {
     }
 
     /// Whether the reply of a write has not come.
-    #[must_use]
     pub const fn awaits_writes(&self) -> bool {
         self.awaited_writes > 0
     }
 
-    /// Tells what the next place is counted for.
+    /// Sets the label of the next place.
     #[inline]
     pub fn begin(&mut self, label: Label) {
         self.label = label;
         self.sketches.truncate(self.sketches.len() - usize::from(std::mem::take(&mut self.next_sketch)));
     }
 
-    /// Tells whether the reply of the next place is dropped when it comes.
+    /// Sets whether the reply of the next place is dropped.
     pub const fn mute(&mut self, muted: bool) {
         self.next_muted = muted;
     }
@@ -195,7 +183,6 @@ impl ReplyRing {
     }
 
     /// The arguments of a request whose reply has left since [`ReplyRing::forget_sketches`]; none, if the ring was ended.
-    #[must_use]
     pub fn sketched(&self, sketch: Sketch) -> &[u8] {
         self.sketches
             .get(sketch.at as usize..)
@@ -225,7 +212,6 @@ impl ReplyRing {
         SequenceNumber(self.head.wrapping_add(self.entries.len() as u32))
     }
 
-    /// A place for the next command.
     #[inline]
     pub fn take_place(&mut self, start_ticks: u64) -> SequenceNumber {
         let place = self.next_place();
@@ -375,19 +361,15 @@ impl ReplyRing {
         self.early = packed;
     }
 
-    /// Whether the ring was ended: replies that still come are nobody's.
-    #[must_use]
+    /// Whether replies that still arrive are dropped.
     pub const fn is_abandoned(&self) -> bool {
         self.abandoned
     }
 
-    /// Ends the ring: what is kept is dropped. `passed` is told of every place that was filled, `awaited` of the bytes that were
-    /// expected of each other one.
-    pub fn abandon(&mut self, mut passed: impl FnMut(Passed), mut awaited: impl FnMut(usize)) {
+    /// Drops all replies, and passes those that had arrived to `passed`.
+    pub fn abandon(&mut self, passed: impl FnMut(Passed)) {
         self.abandoned = true;
-        for entry in self.entries.drain(..) {
-            if entry.len == WAITING { awaited(entry.at) } else { passed(entry.passed()) }
-        }
+        self.entries.drain(..).filter(|entry| entry.len != WAITING).map(Entry::passed).for_each(passed);
         (self.awaited_bytes, self.awaited_writes) = (0, 0);
         (self.early, self.withheld) = Default::default();
         self.early_live = 0;
@@ -406,10 +388,7 @@ impl ReplyRing {
         self.entries.iter().filter(|entry| entry.len == WAITING).map(|entry| entry.at)
     }
 
-    /// Asserts the invariants of the ring, such as that its oldest entry is still unanswered.
-    ///
-    /// # Panics
-    /// When it does not.
+    /// Asserts the invariants of the ring.
     pub fn check(&self) {
         assert!(
             self.entries.front().is_none_or(|front| front.len == WAITING),
@@ -559,7 +538,7 @@ mod tests {
         let second = ring.take_place(1);
         ring.fill(second, 7, &mut Vec::new(), |to| to.push(b'-'), |_, _| {});
         let mut named = Vec::new();
-        ring.abandon(|passed| named.push(passed), |bytes| assert_eq!(bytes, 0));
+        ring.abandon(|passed| named.push(passed));
         assert_eq!(named, [Passed { start_ticks: 1, flight: 7, label: Label::NONE, failed: true }]);
         assert!(ring.is_empty() && ring.early_bytes() == 0);
     }

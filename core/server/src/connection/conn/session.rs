@@ -5,12 +5,10 @@ use pinion_command::{Client, Label};
 use pinion_io::Mono;
 use pinion_runtime::Address;
 
-/// The client of a connection.
 #[derive(Clone, Debug)]
 pub struct Session {
     /// What it has told about itself, and what it may do.
     pub client: Client,
-    /// Its address.
     pub peer: Address,
     /// The address it connected to.
     pub local: Address,
@@ -18,14 +16,11 @@ pub struct Session {
     pub since_ms: u64,
     /// The same, when it last sent something.
     pub active_ms: u64,
-    /// Its last command.
     pub last: Label,
     map_use: MapUse,
 }
 
 impl Session {
-    /// A client that has connected at `now_ms`.
-    #[must_use]
     pub const fn new(client: Client, peer: Address, local: Address, now_ms: u64) -> Self {
         Self {
             client,
@@ -48,14 +43,11 @@ impl Session {
         }
     }
 
-    /// The user that it is logged in as.
-    #[must_use]
     pub fn user(&self) -> &[u8] {
         self.client.identity.user().name()
     }
 
     /// The name of its last command, as CLIENT LIST shows it.
-    #[must_use]
     pub fn last_command(&self) -> &'static str {
         if self.last == Label::NONE { "NULL" } else { self.last.name() }
     }

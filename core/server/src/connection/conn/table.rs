@@ -4,7 +4,7 @@ use pinion_runtime::ConnId;
 
 use super::Connection;
 
-/// Connections by the slot of their name. A name whose generation has passed finds nothing.
+/// The connections by slot. An id of an earlier generation finds nothing.
 #[derive(Default)]
 pub struct Conns {
     slots: Vec<Option<Box<Connection>>>,
@@ -12,10 +12,6 @@ pub struct Conns {
 }
 
 impl Conns {
-    /// Adds a connection.
-    ///
-    /// # Panics
-    /// When its slot is taken.
     pub fn insert(&mut self, connection: Connection) {
         let slot = connection.id.slot as usize;
         if self.slots.len() <= slot {
@@ -26,7 +22,6 @@ impl Conns {
         self.count += 1;
     }
 
-    /// Removes a connection.
     pub fn remove(&mut self, id: ConnId) -> Option<Box<Connection>> {
         let slot = self.slots.get_mut(id.slot as usize)?;
         let removed = slot.take_if(|connection| connection.id == id)?;
@@ -34,27 +29,20 @@ impl Conns {
         Some(removed)
     }
 
-    /// The connection of that name.
     pub fn get_mut(&mut self, id: ConnId) -> Option<&mut Connection> {
         let connection = self.slots.get_mut(id.slot as usize)?.as_deref_mut()?;
         (connection.id == id).then_some(connection)
     }
 
-    /// The connection of that name.
-    #[must_use]
     pub fn get(&self, id: ConnId) -> Option<&Connection> {
         let connection = self.slots.get(id.slot as usize)?.as_deref()?;
         (connection.id == id).then_some(connection)
     }
 
-    /// How many there are.
-    #[must_use]
     pub const fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }

@@ -1,11 +1,10 @@
 //! Connects the router to the exchange.
 
 use pinion_cluster::exchange::flight::Flights;
-use pinion_cluster::exchange::{Collector, Responder};
+use pinion_cluster::exchange::{Collector, Responder, message};
 use pinion_metrics::counters::Counters;
-use pinion_metrics::stages::{Stage, StageTiming};
-use pinion_runtime::{ConnId, Outbox};
-use pinion_state::{CoreId, Reply, ReplyError, ReplyTo};
+use pinion_runtime::ConnId;
+use pinion_state::{Reply, ReplyError, ReplyTo};
 
 use super::{ReplyRouter, Waiter};
 use crate::connection::conn::Way;
@@ -33,7 +32,21 @@ impl Collector for ReplyRouter {
     }
 
     fn deliver_from(&mut self, link: usize, flight: u32, index: u32, reply: Reply<'_>, rest: usize) -> bool {
-        Self::deliver_from(self, link, flight, index, reply, rest)
+        let is_head = matches!(reply, Reply::Array(_) | Reply::Page { .. });
+        let is_expected = match &self.open {
+            Some(open) => (open.flight, open.index) == (flight, index) && !is_head,
+            None if !self.flights.is_owed_by(link, flight, index) => false,
+            None => match self.flights.waiter(flight, index) {
+                waiter @ (Waiter::Conn { .. } | Waiter::Part { .. } | Waiter::Answered) => self
+                    .open(flight, index, waiter, reply)
+                    .is_none_or(|open| open.missing as usize <= rest / message::REPLY_BYTES_MIN),
+                _ => !is_head,
+            },
+        };
+        if is_expected {
+            self.deliver(flight, index, reply);
+        }
+        is_expected
     }
 
     fn take_bus_packet(&mut self, from: pinion_cluster::routing::peers::links::BusPeer, body: &[u8]) {
@@ -59,47 +72,12 @@ impl Collector for ReplyRouter {
     }
 
     fn is_open(&self) -> bool {
-        Self::is_open(self)
+        self.open.is_some()
     }
 
     fn end_open(&mut self) {
-        Self::end_open(self);
-    }
-}
-
-impl ReplyRouter {
-    /// Sends this turn's replies to sibling cores.
-    pub fn send_replies(&mut self, outbox: &mut Outbox) {
-        self.responder.send_replies(&self.transit, outbox);
-    }
-
-    /// Takes the replies to other nodes, and converts their timestamps with `convert`. Replies until
-    /// the next call may hold `room` bytes of values.
-    pub fn take_remote_requester_replies(
-        &mut self,
-        room: usize,
-        convert: impl Fn(&StageTiming) -> StageTiming,
-    ) -> Vec<(CoreId, Vec<u8>)> {
-        self.responder.take_remote_requester_replies(room, convert)
-    }
-
-    /// Fails every outstanding request of a flight.
-    pub fn give_up(&mut self, flight: u32, error: ReplyError) {
-        Collector::give_up(self, flight, error);
-    }
-
-    /// Records that a flight of any core passed a stage here.
-    pub fn mark(&mut self, core: CoreId, flight: u32, stage: Stage, ticks: u64) {
-        Collector::mark(self, core, flight, stage, ticks);
-    }
-
-    /// Clears the timestamps for a new flight of another core.
-    pub fn begin_foreign(&mut self, core: CoreId, flight: u32) {
-        self.responder.begin_foreign(core, flight);
-    }
-
-    /// Records the timestamps of what the groups did between `begun` and `now`.
-    pub fn mark_answered(&mut self, begun: u64, now: u64) {
-        Collector::mark_answered(self, begun, now);
+        while let Some((flight, index)) = self.open.as_ref().map(|open| (open.flight, open.index)) {
+            self.deliver(flight, index, Reply::Error(ReplyError::TryAgain));
+        }
     }
 }

@@ -21,12 +21,6 @@ impl ReplyRouter {
         self.gatherings.insert(gathering)
     }
 
-    fn finish_for_exec(&mut self, exec: &Committed, flight: u32, encoded: Vec<u8>) {
-        self.gatherings.get_mut(exec.gathering).plan().expect("it is an EXEC").resolve_info(encoded);
-        self.flights.release(flight);
-        self.finish_exec(exec);
-    }
-
     /// Takes the answer of a core to a question.
     pub fn deliver_answer(&mut self, gathering: u32, part: u32, bytes: &[u8]) {
         let has_room = bytes.len() <= SHORT_REPORT_BYTES
@@ -47,33 +41,23 @@ impl ReplyRouter {
         whole.report()
     }
 
-    /// Fills the place of a report that was put together elsewhere.
-    pub fn finish_report(&mut self, gathering: u32, flight: u32, encoded: &[u8]) {
-        let whole = self.gatherings.remove(gathering);
-        if let Some(exec) = &whole.exec {
-            return self.finish_for_exec(exec, flight, encoded.to_vec());
-        }
-        let taken = self
-            .conns
-            .get(whole.conn)
-            .is_some_and(|connection| connection.reply_bytes() <= UNSENT_BYTES_CROWDED);
-        let admitted =
-            (taken && encoded.len() <= SHORT_REPORT_BYTES) || self.admits(whole.conn, encoded.len());
-        self.counters.replies_refused += u64::from(!admitted);
-        self.fill_counted(whole.conn, whole.place, flight, |encoder| {
-            if admitted { encoder.raw(encoded) } else { refuse(encoder) }
+    /// Delivers an encoded report. `None` stands for one whose answers did not fit in memory.
+    pub fn finish_report(&mut self, gathering: u32, flight: u32, encoded: Option<&[u8]>) {
+        let Gathering { conn, place, exec, .. } = self.gatherings.remove(gathering);
+        let is_reading = self.conns.get(conn).is_some_and(|it| it.reply_bytes() <= UNSENT_BYTES_CROWDED);
+        let encoded = encoded.filter(|it| {
+            exec.is_some() || is_reading && it.len() <= SHORT_REPORT_BYTES || self.admits(conn, it.len())
         });
-    }
-
-    /// Refuses a report for whose answers there was no room.
-    pub fn refuse_report(&mut self, gathering: u32, flight: u32) {
-        let whole = self.gatherings.remove(gathering);
-        self.counters.replies_refused += 1;
-        if let Some(exec) = &whole.exec {
-            let mut encoded = Vec::new();
-            refuse(&mut Encoder::new(&mut encoded, Protocol::Resp2));
-            return self.finish_for_exec(exec, flight, encoded);
-        }
-        self.fill_counted(whole.conn, whole.place, flight, refuse);
+        self.counters.replies_refused += u64::from(encoded.is_none());
+        let encode = |encoder: &mut Encoder<'_>| match encoded {
+            Some(encoded) => encoder.raw(encoded),
+            None => refuse(encoder),
+        };
+        let Some(exec) = exec else { return self.fill_counted(conn, place, flight, encode) };
+        let mut reply = Vec::new();
+        encode(&mut Encoder::new(&mut reply, Protocol::Resp2));
+        self.gatherings.get_mut(exec.gathering).plan().expect("it is an EXEC").resolve_info(reply);
+        self.flights.release(flight);
+        self.finish_exec(&exec);
     }
 }

@@ -4,7 +4,7 @@ use pinion_cluster::exchange::parking::Returned;
 use pinion_runtime::ConnId;
 use pinion_state::{Displaced, Reply, ReplyError};
 
-use super::{HeadKind, Open, ReplyRouter, SHORT_REPLY_BYTES, Waiter};
+use super::{Open, ReplyRouter, SHORT_REPLY_BYTES, Waiter};
 use crate::connection::conn::Way;
 
 impl ReplyRouter {
@@ -97,18 +97,10 @@ impl ReplyRouter {
         }
         self.note_retry(waiter);
         self.streamed.discard(link, reply);
-        let len = match (reply, waiter) {
-            (Reply::Array(len), _) => len,
-            (Reply::Page { count, .. }, Waiter::Part { gathering, .. })
-                if self.gatherings.get_mut(gathering).has_items() =>
-            {
-                count
-            }
-            _ => 0,
-        };
-        let (waiter, head, refused) = (Waiter::Discarded, HeadKind::Array, Some(ReplyError::TryAgain));
-        self.open =
-            (len > 0).then_some(Open { flight, index, waiter, head, next: 0, len, bytes: 0, refused });
+        self.open = self
+            .open(flight, index, waiter, reply)
+            .filter(|open| open.missing > 0)
+            .map(|open| Open { waiter: Waiter::Discarded, refused: Some(ReplyError::TryAgain), ..open });
         true
     }
 }

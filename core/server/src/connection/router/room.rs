@@ -19,7 +19,7 @@ use crate::connection::gathering::Gatherings;
 
 /// The bytes of a connection's replies that are unsent or incomplete.
 fn bytes_of(conns: &Conns, gatherings: &Gatherings, conn: ConnId) -> usize {
-    conns.get(conn).map_or(0, |connection| connection.reply_bytes()) + gatherings.held_by(conn)
+    conns.get(conn).map_or(0, |connection| connection.reply_bytes()) + gatherings.held_bytes(Some(conn))
 }
 
 impl ReplyRouter {
@@ -158,14 +158,7 @@ impl ReplyRouter {
         match waiter {
             Waiter::Conn { conn, .. } => Some(conn),
             Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),
-            Waiter::Census { .. }
-            | Waiter::Coordinator { .. }
-            | Waiter::Probe { .. }
-            | Waiter::Chunk { .. }
-            | Waiter::Parked { .. }
-            | Waiter::Attempt { .. }
-            | Waiter::Discarded
-            | Waiter::Answered => None,
+            _ => None,
         }
     }
 
