@@ -313,7 +313,7 @@ impl Context<'_> {
 
     /// Handles a packet of a sibling core.
     pub fn take_sibling_packet(&mut self, from: CoreId, packet: &[u8], outbox: &mut Outbox) {
-        self.connections.router.transit.arrive(packet.len());
+        self.connections.router.transit.arrive_on_bus(packet.len());
         self.take_packet(Source::Sibling(from), packet, outbox);
     }
 
@@ -369,7 +369,7 @@ impl Context<'_> {
 
     /// Whether the memory for messages between cores has room for `bytes` more.
     fn has_transit_room(&self, bytes: usize) -> bool {
-        self.connections.router.transit.has_room(0, bytes)
+        self.connections.router.transit.has_room_on_bus(bytes)
     }
 
     fn send_to_sibling(&mut self, core: CoreId, packet: Packet<'_>, outbox: &mut Outbox) {
@@ -377,7 +377,7 @@ impl Context<'_> {
         message::begin_bus(&mut message);
         let header_bytes = message.len();
         packet.put(&mut message);
-        self.connections.router.transit.depart(message.len() - header_bytes);
+        self.connections.router.transit.depart_on_bus(message.len() - header_bytes);
         outbox.message(core, message);
     }
 
