@@ -319,8 +319,18 @@ impl Tree {
     /// [`Tree::prefetch_slot`]. Should the tree change between two rounds, a hint is of no use, and does no harm.
     #[inline]
     pub fn prefetch_next(&self, key: &[u8], hash: u64, hint: &mut Hint) -> bool {
+        if matches!(hint.0, NextLookup::Active) && self.shared.memtables.borrow().active.prefetch_entry(hash)
+        {
+            hint.0 = NextLookup::Done;
+            return false;
+        }
+        self.prefetch_older(key, hash, hint)
+    }
+
+    #[inline(never)]
+    fn prefetch_older(&self, key: &[u8], hash: u64, hint: &mut Hint) -> bool {
         hint.0 = match hint.0 {
-            NextLookup::Active => self.prefetch_active(key, hash),
+            NextLookup::Active => self.prefetch_sealed_slots(key, hash),
             NextLookup::Sealed => self.prefetch_sealed(key, hash),
             NextLookup::Page => {
                 self.shared.rows().prefetch_slots(hash);
@@ -349,15 +359,13 @@ impl Tree {
             }
             NextLookup::Done => NextLookup::Done,
         };
-        hint.0 != NextLookup::Done
+        !matches!(hint.0, NextLookup::Done)
     }
 
     #[inline]
-    fn prefetch_active(&self, key: &[u8], hash: u64) -> NextLookup {
+    fn prefetch_sealed_slots(&self, key: &[u8], hash: u64) -> NextLookup {
         let memtables = self.shared.memtables.borrow();
-        if memtables.active.prefetch_entry(hash) {
-            return NextLookup::Done;
-        }
+
         if memtables.sealed.is_empty() {
             return self.prefetch_flushed(key, hash);
         }

@@ -6,7 +6,7 @@ use pinion_state::Key;
 use super::{Group, Moment};
 
 /// What holds for all direct reads of a group, until it next changes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Visit {
     /// The time by which the group judges expiry.
     pub time_ms: u64,

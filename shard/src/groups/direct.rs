@@ -15,7 +15,7 @@ const VISITS: usize = 16;
 /// The groups that the current window has visited, in a direct-mapped cache with their indexes.
 #[derive(Default)]
 pub(super) struct Visits {
-    slots: [Option<(GroupId, usize, Visit)>; VISITS],
+    slots: [(GroupId, usize, Visit); VISITS],
     /// One bit for each slot of this window.
     used: u16,
     follow_writes: bool,
@@ -49,26 +49,25 @@ impl Groups {
         (self.visits.used, self.visits.follow_writes) = (0, follows_writes);
     }
 
-    #[inline]
+    #[inline(always)]
     fn visit(&mut self, group: GroupId, epoch: u64) -> Option<(usize, Visit)> {
         let slot = group.0 as usize % VISITS;
-        match self.visits.slots[slot] {
-            Some((known, at, visit)) if known == group && self.visits.used & 1 << slot != 0 => {
-                Some((at, visit))
-            }
-            _ => self.visit_first(group, epoch),
+        if self.visits.used & 1 << slot == 0 || self.visits.slots[slot].0 != group {
+            self.visit_first(group, epoch)?;
         }
+        let (_, at, visit) = self.visits.slots[slot];
+        Some((at, visit))
     }
 
     #[inline(never)]
-    fn visit_first(&mut self, group: GroupId, epoch: u64) -> Option<(usize, Visit)> {
+    fn visit_first(&mut self, group: GroupId, epoch: u64) -> Option<()> {
         let (at, slot) =
             (self.position_of(group).filter(|_| self.stopped.is_none())?, group.0 as usize % VISITS);
         let (moment, time_ms) = (self.env.moment(None), self.env.time_ms);
         let visit = self.members[at].group.visit(epoch, self.visits.follow_writes, &moment, time_ms)?;
-        self.visits.slots[slot] = Some((group, at, visit));
+        self.visits.slots[slot] = (group, at, visit);
         self.visits.used |= 1 << slot;
-        Some((at, visit))
+        Some(())
     }
 
     /// Adds a key to a window, with the member that is read of it. Returns false if its read would have to wait.
@@ -85,17 +84,22 @@ impl Groups {
         if visit.checks_keys() && !group.is_readable(&visit, &key) {
             return false;
         }
-        let prefetch = group.machine.apply.prefetch(database, key, member);
-        window.push(DirectKey { prefetch, at, times_ms: [visit.time_ms, visit.latest_ms] });
+        let times_ms = [visit.time_ms, visit.latest_ms];
+        let added = window.push_mut(DirectKey { prefetch: Prefetch::of(key, member), at, times_ms });
+        group.machine.apply.locate(database, &mut added.prefetch);
         true
     }
 
-    /// Prefetches the rows of a window in rounds, so that their cache misses overlap.
+    /// Ends the keys of a window, and prefetches their rows in rounds. Short loops let the cache misses overlap.
     #[inline]
     pub fn prefetch_direct(&self, keys: &mut [DirectKey<'_>]) {
-        let advance = |more, key: &mut DirectKey<'_>| {
-            key.prefetch.advance(self.members[key.at].group.machine.apply.tree()) | more
-        };
+        keys.iter_mut().for_each(|key| key.prefetch.hash_row());
+        if keys.len() < 2 {
+            return;
+        }
+        let tree = |at: usize| self.members[at].group.machine.apply.tree();
+        keys.iter().for_each(|key| key.prefetch.begin(tree(key.at)));
+        let advance = |more, key: &mut DirectKey<'_>| key.prefetch.advance(tree(key.at)) | more;
         while keys.iter_mut().fold(false, advance) {}
     }
 

@@ -649,12 +649,15 @@ impl Apply {
         while window.len() < PREFETCH_COMMANDS && !reading.is_done() {
             let Some(item) = reading.next(&mut self.store.state)? else { break };
             let work = item.open(data)?;
-            let place = self.store.place_of(&work, &item.env);
-            if let Some(place) = &place {
-                self.tree().prefetch_slot(place.hash);
+            let opened = window.push_mut(Opened { item, work, place: None, only_key: None });
+            if let Some(key) = opened.work.single_key() {
+                let keyspace = self.store.state.databases.stored(opened.item.env.keyspace);
+                opened.place.insert(MetadataKey::EMPTY).encode(keyspace, &key);
             }
-            window.push(Opened { item, work, place, only_key: None });
         }
+        // Short loops let the CPU walk the page tables for several prefetches at once.
+        window.iter_mut().filter_map(|it| it.place.as_mut()).for_each(MetadataKey::hash_row);
+        window.iter().filter_map(|it| it.place.as_ref()).for_each(|it| self.tree().prefetch_slot(it.hash));
         let mut others = 0;
         for opened in window.iter() {
             match &opened.place {

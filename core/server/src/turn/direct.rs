@@ -62,12 +62,13 @@ impl Core {
         if !is_read || command.has(Class::WRITES) {
             return 0;
         }
-        // Hashing many keys twice would cost more than parsing the rest of the window twice.
-        if let Action::Keyed(keyed) = action
-            && self.settings.cores == 1
-            && self.cluster.peering.is_none()
-        {
-            return keyed.len();
+        // One core has all groups, and finding them twice would cost more than parsing a window twice.
+        if self.settings.cores == 1 && self.cluster.peering.is_none() {
+            match action {
+                Action::Keyed(keyed) => return keyed.len(),
+                Action::Read(read) => return usize::from(read.single_key().is_some()),
+                _ => {}
+            }
         }
         let (mut count, mut first, mut is_local) = (0, None, true);
         action.for_each_key(
@@ -137,9 +138,7 @@ impl Core {
                 .iter()
                 .for_each(|slot| self.connections.track_command(conn, slot.command, false, &slot.request));
         }
-        if keys.len() > 1 {
-            self.owner.prefetch_direct(&mut keys);
-        }
+        self.owner.prefetch_direct(&mut keys);
 
         let (mut done, mut must_queue) = (0, !is_cut);
         while done < slots.len() {

@@ -71,6 +71,15 @@ pub(super) enum Work<'d> {
     Displaced(Program<'d>),
 }
 
+impl<'d> Work<'d> {
+    /// The key of a single-row command.
+    #[inline(always)]
+    pub fn single_key(&self) -> Option<crate::Key<'d>> {
+        let Self::Program(Program::Command(command)) = self else { return None };
+        command.single_key()
+    }
+}
+
 impl Item {
     /// The identity of its batch. `data` is its entry.
     pub fn identity(&self, data: &[u8]) -> Option<Identity> {

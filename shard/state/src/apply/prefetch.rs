@@ -27,9 +27,30 @@ impl<'a> Prefetch<'a> {
     /// Begins to prefetch the metadata row of a key, and then the row of its `member`.
     #[inline(always)]
     pub(super) fn new(tree: &Tree, keyspace: Keyspace, key: Key<'a>, member: Option<&'a [u8]>) -> Self {
-        let place = MetadataKey::new(keyspace, &key);
-        tree.prefetch_slot(place.hash);
-        Self { key, place, hint: Hint::default(), is_requested: false, member }
+        let mut this = Self::of(key, member);
+        this.place.encode(keyspace, &key);
+        this.hash_row();
+        this.begin(tree);
+        this
+    }
+
+    /// The first step of `new`. A window takes each step for all its keys before the next: this one,
+    /// [`Apply::locate`](super::Apply::locate), `hash_row` and `begin`.
+    #[inline(always)]
+    #[must_use]
+    pub fn of(key: Key<'a>, member: Option<&'a [u8]>) -> Self {
+        Self { key, place: MetadataKey::EMPTY, hint: Hint::default(), is_requested: false, member }
+    }
+
+    #[inline(always)]
+    pub fn hash_row(&mut self) {
+        self.place.hash_row();
+    }
+
+    /// Requests the first memory.
+    #[inline(always)]
+    pub fn begin(&self, tree: &Tree) {
+        tree.prefetch_slot(self.place.hash);
     }
 
     /// The same for the first key of an operation on a collection. The flag says whether it has no other key.

@@ -194,10 +194,10 @@ impl Apply {
         self.store.history_start
     }
 
-    /// Encodes a key and asks for the first memory that its read will look at. `member` names an element that it reads too.
+    /// Encodes the row of a key in a database.
     #[inline(always)]
-    pub fn prefetch<'a>(&self, database: u8, key: Key<'a>, member: Option<&'a [u8]>) -> Prefetch<'a> {
-        Prefetch::new(self.tree(), self.keyspace_of(database), key, member)
+    pub fn locate(&self, database: u8, prefetch: &mut Prefetch<'_>) {
+        prefetch.place.encode(self.keyspace_of(database), &prefetch.key);
     }
 
     #[inline]
@@ -205,7 +205,7 @@ impl Apply {
         self.state().databases.stored(Keyspace::of_database(database))
     }
 
-    /// The same for the first key of a read.
+    /// Encodes the first key of a read, and prefetches the first memory that it will look at.
     #[inline]
     pub fn prepare<'a>(&self, read: Read<'a>) -> Prepared<'a> {
         let (database, read) = read.split_database();
@@ -213,7 +213,11 @@ impl Apply {
             Read::Operation { operation } => {
                 Prefetch::of_operation(self.tree(), self.keyspace_of(database), operation).unzip()
             }
-            _ => (read.single_key().map(|key| self.prefetch(database, key, None)), Some(true)),
+            _ => (
+                read.single_key()
+                    .map(|key| Prefetch::new(self.tree(), self.keyspace_of(database), key, None)),
+                Some(true),
+            ),
         };
         Prepared { read, database, prefetch, has_one_key: has_one_key == Some(true), epoch: 0 }
     }

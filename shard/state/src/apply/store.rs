@@ -41,11 +41,26 @@ pub(crate) struct MetadataKey {
 }
 
 impl MetadataKey {
+    pub const EMPTY: Self = Self { row: RowKey::EMPTY, hash: 0 };
+
     #[inline(always)]
     pub fn new(keyspace: Keyspace, key: &Key<'_>) -> Self {
-        let row = key.row(keyspace, RowKind::Metadata);
-        let hash = Tree::hash(&row);
-        Self { row, hash }
+        let mut this = Self::EMPTY;
+        this.encode(keyspace, key);
+        this.hash_row();
+        this
+    }
+
+    /// The first half of [`MetadataKey::new`]. A window encodes all its rows before it hashes any, because
+    /// the CPU stalls on reading bytes that it has just written in other units.
+    #[inline(always)]
+    pub fn encode(&mut self, keyspace: Keyspace, key: &Key<'_>) {
+        self.row.encode(keyspace, key, RowKind::Metadata);
+    }
+
+    #[inline(always)]
+    pub fn hash_row(&mut self) {
+        self.hash = Tree::hash(&self.row);
     }
 
     /// The id of its database.
@@ -189,11 +204,8 @@ impl Store {
     }
 
     /// The row of a single-row command.
-    #[inline]
     pub fn place_of(&self, work: &Work<'_>, env: &Env) -> Option<MetadataKey> {
-        let Work::Program(Program::Command(command)) = work else { return None };
-        let key = command.single_key()?;
-        Some(MetadataKey::new(self.state.databases.stored(env.keyspace), &key))
+        Some(MetadataKey::new(self.state.databases.stored(env.keyspace), &work.single_key()?))
     }
 
     /// The context of a logged program.

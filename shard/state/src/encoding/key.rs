@@ -188,7 +188,9 @@ impl<'a> Key<'a> {
     #[must_use]
     #[inline(always)]
     pub fn row(&self, keyspace: Keyspace, kind: RowKind) -> RowKey {
-        RowKey::encode(keyspace, self, kind)
+        let mut row = RowKey::EMPTY;
+        row.encode(keyspace, self, kind);
+        row
     }
 }
 
@@ -262,19 +264,22 @@ enum Repr {
 }
 
 impl RowKey {
+    pub(crate) const EMPTY: Self = Self(Repr::Inline { len: 0, bytes: [0; INLINE_BYTES] });
+
+    /// Encodes a key in place. Moving a row key right after its bytes were written would stall the CPU.
     #[inline(always)]
-    fn encode(keyspace: Keyspace, key: &Key<'_>, kind: RowKind) -> Self {
+    pub(crate) fn encode(&mut self, keyspace: Keyspace, key: &Key<'_>, kind: RowKind) {
         let (prefix, raw) = (prefix(keyspace, key.position()), key.bytes());
-        let len = PREFIX_BYTES + raw.len() + SUFFIX_BYTES;
-        let plain = !crate::slot::holds(raw, 0);
-        if plain && len <= INLINE_BYTES {
-            let mut bytes = [0; INLINE_BYTES];
-            bytes[..PREFIX_BYTES].copy_from_slice(&prefix);
-            bytes[PREFIX_BYTES..][..raw.len()].copy_from_slice(raw);
-            bytes[len - SUFFIX_BYTES..len].copy_from_slice(&[0, 1, kind as u8]);
-            return Self(Repr::Inline { len: len as u8, bytes });
+        let end = PREFIX_BYTES + raw.len() + SUFFIX_BYTES;
+        match &mut self.0 {
+            Repr::Inline { len, bytes } if end <= INLINE_BYTES && !crate::slot::holds(raw, 0) => {
+                bytes[..PREFIX_BYTES].copy_from_slice(&prefix);
+                bytes[PREFIX_BYTES..][..raw.len()].copy_from_slice(raw);
+                bytes[end - SUFFIX_BYTES..end].copy_from_slice(&[0, 1, kind as u8]);
+                *len = end as u8;
+            }
+            _ => *self = Self::escape(&prefix, raw, kind),
         }
-        Self::escape(&prefix, raw, kind)
     }
 
     #[inline(never)]
