@@ -121,7 +121,7 @@ pub(super) fn written_bytes(command: CommandId, request: &Request<'_>) -> usize 
 }
 
 impl Core {
-    /// Chooses the way of the next command of a connection. Nothing else lets a command wait.
+    /// Chooses the way of the next command of a connection. Nothing else lets a command wait for its order.
     #[inline(always)]
     pub(super) fn choose_way(
         &mut self,
@@ -320,6 +320,9 @@ impl Core {
         } else if self.reads_from_replicas(connection, action) {
             Run::ReplicaReads
         } else if connection.order.is_strict.unwrap_or(self.live.is_order_strict) {
+            Run::Alone
+        } else if matches!(action, Action::Restore(restore) if restore.value().is_err()) {
+            // It will read, to choose its error.
             Run::Alone
         } else {
             Run::Relaxed(

@@ -237,3 +237,16 @@ fn a_client_that_vanishes_leaves_nothing_behind() {
         assert_eq!((core.in_flight(), core.conns().len()), (0, 0));
     }
 }
+
+/// A malformed payload turns a RESTORE into a read, which must not overtake the writes of its run.
+#[test]
+fn a_malformed_relaxed_restore_sees_the_restore_before_it() {
+    let good: &[u8] = b"\x00\x01\x76\x0a\x00\x91\x08\xce\xb2\x19\x38\x8a\xce";
+    let malformed: &[u8] = b"\x00\x05\x76\x0a\x00\x5f\xa2\x04\x32\x31\xd5\xbd\xab";
+    let mut node = plain_node(seed(941), 2, 2, World::default(), |_| {});
+    let client = connect_relaxed(&mut node, 0);
+    for key in [b"a", b"b", b"c", b"d"] {
+        let pipeline = [good, malformed].map(|payload| request(&[b"RESTORE", key, b"0", payload])).concat();
+        expect(&mut node, client, &pipeline, "+OK\r\n-BUSYKEY Target key name already exists.\r\n");
+    }
+}
