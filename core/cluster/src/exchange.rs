@@ -208,7 +208,6 @@ impl Exchange {
         cluster: &Cluster,
         route: Route,
         read: &Read<'_>,
-
         recipient: W,
         flights: &mut Flights<W>,
     ) {
@@ -222,7 +221,6 @@ impl Exchange {
         cluster: &Cluster,
         (route, epoch): (Route, u64),
         read: &Read<'_>,
-
         recipient: W,
         flights: &mut Flights<W>,
     ) {
@@ -283,6 +281,11 @@ impl Exchange {
         !self.outbound_buffers[usize::from(self.core.0)].is_empty()
     }
 
+    /// Whether operations are queued for any core or node.
+    pub fn has_requests(&self) -> bool {
+        !self.outbound_buffers.iter().all(OutboundBuffer::is_empty)
+    }
+
     /// Whether requests of other cores wait for the next turn.
     pub fn has_postponed(&self) -> bool {
         !self.executor.postponed.is_empty()
@@ -290,7 +293,7 @@ impl Exchange {
 
     /// Asserts the invariants that hold between turns.
     pub fn check(&self) {
-        assert!(self.outbound_buffers.iter().all(OutboundBuffer::is_empty), "a departure was left behind");
+        assert!(!self.has_requests(), "a departure was left behind");
         assert!(self.executor.foreign.is_empty() && self.round.is_empty());
     }
 }

@@ -13,7 +13,7 @@
 //! 7 deadline   tell the host when the next turn is due
 //! ```
 //!
-//! A turn skips the phases that can have no work. See [`Core::may_rest`].
+//! A turn skips the phases that can have no work. See [`Core::may_skip_groups`].
 //!
 //! Tasks of the groups run under a time budget in phase 0 and after phase 5. Background tasks run in
 //! a separate call after the host has sent the turn's output, so a reply never waits for them.
@@ -50,7 +50,6 @@ mod notes;
 mod order;
 mod pubsub;
 mod ranges;
-
 mod replica_reads;
 pub mod reporter;
 mod retry;
@@ -115,7 +114,7 @@ const BACKGROUND_MICROS: u64 = 50;
 const BEHIND_MICROS: u64 = 500;
 
 /// A core looks at all its parts at least this often while it takes turns, because not every other thread wakes it.
-const REST_MILLIS_MAX: u64 = 1;
+const FULL_TURN_MILLIS: u64 = 1;
 
 /// The same for the same run and core.
 fn seed_of(run_id: &str, core: CoreId) -> u64 {
@@ -155,11 +154,11 @@ pub struct Core {
     /// The tasks that the groups spawn.
     tasks: Tasks,
     /// Before this time, nothing is due unless an event, the disk or a task asks for it.
-    rests_until: Mono,
+    next_full_turn: Mono,
     /// The deadline of all parts but the connections, as of the last turn that could change it.
     deadline: Option<Mono>,
     /// Whether this turn has done more than answer direct reads and note sends.
-    is_stirred: bool,
+    is_full_turn: bool,
     /// The duration of the last turn. The next background slice may take as long.
     turn_micros: u64,
     /// Seeded from the run id, which the host draws.
@@ -232,9 +231,9 @@ impl Core {
             shutdown: Shutdown::default(),
             user_lease: UserLease::default(),
             tasks,
-            rests_until: Mono(0),
+            next_full_turn: Mono(0),
             deadline: None,
-            is_stirred: true,
+            is_full_turn: true,
             turn_micros: 0,
             random: fastrand::Rng::with_seed(seed),
             run_turn: Self::run_turn,
@@ -268,7 +267,7 @@ impl Core {
 
     /// The groups, for tests and tools between turns.
     pub const fn owner_mut(&mut self) -> &mut Groups {
-        self.rests_until = Mono(0);
+        self.next_full_turn = Mono(0);
         &mut self.owner
     }
 
@@ -412,8 +411,8 @@ impl Core {
     /// Whether the groups, the coordinator and the bus can do without this turn so far. If the turn then only answers
     /// direct reads and notes sends, it skips them, and their deadline stays as it is.
     #[inline]
-    fn may_rest(&mut self, inbox: &Inbox) -> bool {
-        self.clock.now.mono < self.rests_until
+    fn may_skip_groups(&mut self, inbox: &Inbox) -> bool {
+        self.clock.now.mono < self.next_full_turn
             && !inbox.is_empty()
             && !self.owner.has_news()
             && !self.tasks.is_any_ready()
@@ -582,21 +581,22 @@ impl Core {
 
     /// Phase 7.
     fn set_deadline(&mut self, ready: bool, outbox: &mut Outbox) {
-        // These go on when a client takes its replies, or when a peer speaks.
-        let is_restless = self.cluster.peering.is_some()
+        // These go on when a client takes its replies, when memory is freed, or when a peer speaks.
+        let needs_full_turns = self.cluster.peering.is_some()
             || self.connections.has_listeners()
             || self.connections.router.has_streamed()
+            || self.connections.router.next_look_for_room().is_some()
             || self.has_coordination()
             || self.shutdown.has_begun();
         if ready {
             outbox.run_again();
         }
-        if ready || is_restless {
-            self.rests_until = Mono(0);
+        if ready || needs_full_turns {
+            self.next_full_turn = Mono(0);
         }
         if let Some(at) = Mono::earliest([self.deadline, self.connections.next_deadline()]) {
             outbox.wake_at(at);
-            self.rests_until = self.rests_until.min(at);
+            self.next_full_turn = self.next_full_turn.min(at);
         }
     }
 
@@ -605,25 +605,26 @@ impl Core {
         let has_changed = self.begin_turn(now, inbox);
         self.connections.router.keep_large_buffers(outbox);
         self.owner.pass_time(now);
-        self.is_stirred = has_changed || !self.may_rest(inbox);
-        if self.is_stirred {
-            self.rests_until = now.mono.plus_millis(REST_MILLIS_MAX);
+        self.is_full_turn = has_changed || !self.may_skip_groups(inbox);
+        if self.is_full_turn {
+            self.next_full_turn = now.mono.plus_millis(FULL_TURN_MILLIS);
             self.begin_groups();
         }
         let applied = self.clock.counter();
         self.take_in(inbox, outbox);
         let taken_in = self.clock.counter();
         let (mut departed, mut grouped, mut ready) = (taken_in, taken_in, false);
-        if self.is_stirred {
+        if self.is_full_turn {
             self.depart(outbox);
             departed = self.clock.counter();
             ready = self.run_groups(outbox);
             grouped = self.clock.counter();
         } else {
+            debug_assert!(!self.exchange.has_requests(), "only a full turn sends requests");
             self.connections.mark_own_flights(taken_in);
         }
         let more = self.reply(outbox);
-        if self.is_stirred {
+        if self.is_full_turn {
             self.follow_reservations();
         } else {
             self.connections.follow_reservations();
@@ -639,7 +640,7 @@ impl Core {
         let left = self.connections.has_follow_ups()
             || self.exchange.has_postponed()
             || !self.notes.recalls.is_empty();
-        if self.is_stirred {
+        if self.is_full_turn {
             self.update_deadline();
         }
         self.set_deadline(ready || more || left, outbox);
@@ -668,7 +669,7 @@ impl Core {
         self.end_if_over(outbox);
         self.update_deadline();
         self.set_deadline(false, outbox);
-        self.rests_until = Mono(0);
+        self.next_full_turn = Mono(0);
         if left {
             outbox.leave_background();
         }

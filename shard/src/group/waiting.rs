@@ -15,8 +15,8 @@ use rustc_hash::FxHashMap;
 pub enum After {
     /// Whatever is published.
     Nothing,
-    /// The commands before `position` of the batch that was submitted last to this group, and nothing behind them of
-    /// that batch.
+    /// The commands before `position` of the batch that was submitted last to this group, and nothing later of that
+    /// batch. Only the nodes of release 0.3 ask for this.
     Batch {
         /// The number of the first command that the read must not see.
         position: u32,

@@ -1,8 +1,8 @@
 //! Read-only tables. Lua 5.1 has none, so a script sees an empty proxy that forwards reads.
 //!
 //! Every function that bypasses metatables calls [`check_writable`] or [`look_through`]. A script
-//! that assigns to no global has the real table of globals as its environment, because a proxy triples the
-//! cost of a read. Only `getfenv` could reveal that table, and it calls [`hide_globals`].
+//! that assigns to no global has the real table of globals as its environment, because a proxy slows
+//! each read. Only `getfenv` could reveal that table, and it calls [`hide_globals`].
 
 use crate::engine::{Done, Error, Lua, Return, Slot, Type};
 

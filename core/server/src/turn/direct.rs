@@ -222,7 +222,7 @@ impl Core {
         {
             return false;
         }
-        self.is_stirred = true;
+        self.is_full_turn = true;
         let place = self.connections.place(conn);
         let router = &mut self.connections.router;
         let flight = router.flights.start(None);

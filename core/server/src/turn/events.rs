@@ -60,7 +60,10 @@ impl Core {
         self.end_user_lease_wait();
         self.sender().follow_parked();
         intake::resume_backlog(self);
-        self.sender().ask_next_pages();
+        if self.connections.router.has_due_pages() {
+            self.is_full_turn = true;
+            self.sender().ask_next_pages();
+        }
     }
 
     /// Updates the counter that all cores share, once for many short messages.
@@ -72,7 +75,7 @@ impl Core {
 
     #[inline]
     fn take_event(&mut self, event: Event, received_ticks: u64, inbox: &Inbox, outbox: &mut Outbox) {
-        self.is_stirred |= !matches!(event, Event::Received { .. } | Event::Sent { .. });
+        self.is_full_turn |= !matches!(event, Event::Received { .. } | Event::Sent { .. });
         let connections = &mut self.connections;
         match event {
             Event::Message { from, chunk } => {

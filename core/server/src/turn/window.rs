@@ -143,7 +143,7 @@ impl Core {
         span: Range<usize>,
         input_bytes: usize,
     ) -> ControlFlow<Progress> {
-        self.is_stirred = true;
+        self.is_full_turn = true;
         self.connections.begin_request(conn, span.clone(), input_bytes);
         if let Ok((_, action)) = resolved {
             self.make_room_in_round(action, request);

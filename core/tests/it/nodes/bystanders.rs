@@ -63,6 +63,40 @@ fn a_worker_gets_every_job_beside_clients_that_stop_reading() {
     }
 }
 
+/// O11: a turn that only answers a direct read must keep the timer of paused writes.
+#[test]
+fn paused_writes_go_on_after_a_direct_read() {
+    let mut options = NodeOptions::small(1, 1, seed(436));
+    (options.shard, options.rows) = Default::default();
+    let mut cluster = Cluster::standalone(options);
+    assert!(cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    let budgets = Budgets::fixed(REPLY_BUDGET_BYTES);
+    cluster.node_mut(0).expect("it runs").machine_mut(0).set_reply_budgets(&budgets);
+    let [writer, reader] = [0; 2].map(|core| cluster.connect(0, core));
+    pipeline(&mut cluster, writer, &format!("SETRANGE large {} x", 2 * REPLY_BUDGET_BYTES));
+    pipeline(&mut cluster, reader, "GET absent");
+    // The replies take the overdraft, congest the node, and use up a step of the congestion.
+    for _ in 0..3 {
+        let stalled = cluster.connect(0, 0);
+        cluster.set_reading(stalled, false);
+        send(&mut cluster, stalled, "GETEX large EX 999");
+        cluster.run_until(20, |_| false);
+    }
+    send(&mut cluster, writer, "SET key value");
+    cluster.run_until(20, |_| false);
+    assert_eq!(cluster.take_received(writer), Some(Vec::new()), "the write is not paused");
+    let turns = |cluster: &Cluster| {
+        cluster.node(0).expect("it runs").machines().map(|it| it.counted().turns).sum::<u64>()
+    };
+    for _ in 0..10 {
+        pipeline(&mut cluster, reader, "GET absent");
+        let before = turns(&cluster);
+        cluster.run_until(10, |_| false);
+        assert!(turns(&cluster) >= before + 5, "the core no longer looks for room");
+    }
+    assert_eq!(replies(&mut cluster, writer, 1), [Value::Simple("OK".into())]);
+}
+
 /// O11: a closing connection still holds the replies that its client has not read.
 #[test]
 fn a_client_that_quits_without_reading_releases_its_reply_memory() {

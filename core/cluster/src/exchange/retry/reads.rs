@@ -92,7 +92,6 @@ impl<W: Recipient> Retries<W> {
         (flight, index): (u32, u32),
         (group, epoch): Target,
         read: &Read<'_>,
-
         recipient: W,
         age: Option<Age>,
     ) {

@@ -89,13 +89,11 @@ impl<W> Default for Stream<W> {
         Self {
             batches: VecDeque::new(),
             last: 0,
-
             in_flight: 0,
             destination: 0,
             must_drain: false,
             not_before: Mono(0),
             heard_at: Mono(0),
-
             reply_bytes: 0,
             is_locked_out: false,
             returned_reads: 0,

@@ -54,10 +54,8 @@ impl ReplyRouter {
 
     #[inline]
     pub(crate) fn take_due_pages(&mut self) -> Vec<NextPage> {
-        let mut due = Vec::new();
-        if !self.next_pages.is_empty() {
-            (due, self.next_pages) = self.next_pages.iter().copied().partition(self.page_filter());
-        }
+        let due;
+        (due, self.next_pages) = self.next_pages.iter().copied().partition(self.page_filter());
         due
     }
 
