@@ -107,11 +107,13 @@ impl Planner<'_> {
                 if let Some(&node) = range.joining.iter().find(is_hopeless) {
                     let state = if self.is_dead(node) { "is dead" } else { "has failed to receive it" };
                     let why = format!("it waits for {}, which {state}", self.name(node));
-                    if !range.is_pinned || has == wanted {
-                        self.replace(Kind::Repair, index, None, None, &why);
-                    } else if let Target::Found(to) = self.target(range, None, &range.failed) {
-                        // The pin would keep the lower number of voters, so the job must add one.
-                        self.replace(Kind::Repair, index, None, Some(to), &why);
+                    // The node may have joined since the report, so a job with too few voters could remove one.
+                    // A pin would also keep that lower number.
+                    match (has < wanted).then(|| self.target(range, None, &range.failed)) {
+                        Some(Target::Found(to)) => self.replace(Kind::Repair, index, None, Some(to), &why),
+                        Some(Target::Later) => {}
+                        _ if range.is_pinned && has != wanted => {}
+                        _ => self.replace(Kind::Repair, index, None, None, &why),
                     }
                 }
                 continue;

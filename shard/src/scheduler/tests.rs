@@ -281,6 +281,16 @@ fn a_range_stops_waiting_for_a_node_that_has_failed_to_receive_it() {
     assert_eq!(model.plan().decisions, []);
 }
 
+/// The node may finish joining before the job runs. A job that kept the reported voters would then remove it.
+#[test]
+fn a_short_range_that_waits_for_a_failed_node_gets_a_full_set_of_voters() {
+    let mut model = Model::new(3, 0, 1, 1);
+    let range = &mut model.cluster.ranges[0];
+    range.voters.pop();
+    (range.is_settled, range.joining, range.failed) = (false, vec![2], vec![2]);
+    assert_eq!(model.plan().decisions[0].action, Action::Place { range: 0, nodes: vec![0, 1, 2] });
+}
+
 #[test]
 fn a_pinned_range_keeps_its_number_of_voters_when_the_successor_of_a_removed_voter_dies() {
     let mut model = Model::new(4, 0, 1, 1);
