@@ -164,7 +164,10 @@ impl Maps {
                 true
             } else if is_recent(&changed) && host.oldest_map.is_some_and(|oldest| oldest < changed) {
                 refreshed = now;
-                now >= std::mem::take(&mut host.retries_until)
+                // Its client may read the map from another node, and retry on yet another connection.
+                let is_retry = now < host.retries_until;
+                host.retries_until = if is_retry { NEVER } else { now.plus_millis(RETRY_MS) };
+                !is_retry
             } else {
                 false
             };

@@ -113,6 +113,13 @@ fn a_client_that_may_lack_a_primary_is_told_to_refresh_its_map() {
     let asked = ["CLUSTER SLOTS", "DBSIZE", "CLUSTER SLOTS", "DBSIZE", "DBSIZE"];
     assert_eq!(asked.map(&mut ask), [false, true, false, false, true]);
 
+    // Such a client may read the map from another node.
+    cluster.run_until(3_000, |_| false);
+    for expected in [true, false, true] {
+        let client = connect_library(&mut cluster, 0, "reconnects");
+        assert_eq!(is_refused(&mut cluster, client, "DBSIZE"), expected);
+    }
+
     // A retry on the same connection leaves nothing for another client.
     cluster.run_until(3_000, |_| false);
     let [keeps, other] = [(); 2].map(|()| connect_library(&mut cluster, 0, "reconnects"));
