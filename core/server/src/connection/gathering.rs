@@ -27,8 +27,10 @@ pub enum Shape {
         /// The position of the next range; 0 when this is the last one.
         next_range: u64,
     },
-    /// Pages of DBSIZE, until every group's last one came.
+    /// A sum: of the keys that DEL has removed, or of the pages of DBSIZE.
     Count,
+    /// The writes of an MSET.
+    AllOk,
     /// Pages of KEYS, until every group's last one came.
     Keys { pattern: Vec<u8>, kind: TypeFilter },
     /// Pages of one slot: CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
@@ -363,7 +365,7 @@ impl Gathering {
         match &self.shape {
             Shape::Count | Shape::Slot { keys: None, .. } => encoder.integer(self.sum),
 
-            Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
+            Shape::AllOk | Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
             Shape::Judge(_) | Shape::Exec(_) => unreachable!("its reply is translated"),
             Shape::Random(random) => match random.picked() {
                 Some((at, end)) => encoder.raw(&self.pages[at..end]),

@@ -52,7 +52,7 @@ fn refuse_growth<'a>(resolved: &mut Resolved<'a>, request: &Request<'a>, refusal
 }
 
 impl Core {
-    /// Starts a command that is neither a direct read nor a write in the round.
+    /// Starts a command that is neither a direct read nor a single write in the round.
     #[inline(never)]
     pub(super) fn dispatch(
         &mut self,
@@ -76,6 +76,7 @@ impl Core {
                 self.connections.refuse(conn, &CommandError::Text(EARLIER_COMMAND_FAILED));
             }
             (Way::Handler, _) => self.act(conn, command, action, *request),
+            (Way::RoundOfKeys, Action::Keyed(keyed)) => self.join_round_by_key(conn, command, keyed),
             (_, Action::PubSub(ask)) => self.batch_message(conn, command, *ask, request),
             (way, _) => self.send_keys(conn, command, action, way),
         }

@@ -47,6 +47,8 @@ const FRAMING_BYTES: usize = 8;
 pub(super) enum Way {
     /// It joins the round, with the group at this place in the routes.
     Round(u32),
+    /// It joins the round as one write per key.
+    RoundOfKeys,
     /// It goes to the leader of a group.
     Leader(Route, Span),
     /// It is a read in a replica read mode.
@@ -165,7 +167,7 @@ impl Core {
             && !self.joins_batch(conn, action)
         {
             match self.admit_to_round(action, request) {
-                Ok(place) => return Ok(Way::Round(place)),
+                Ok(way) => return Ok(way),
                 Err(admission) => is_throttled = admission == Admission::Throttled,
             }
         }

@@ -2,20 +2,27 @@
 //!
 //! A write in a round is in the log before its result is known. So no write follows a command that may still fail for
 //! the size of its data, and the log holds at most one costly command of a connection.
+//!
+//! An MSET or DEL with keys in several groups joins as one write per key. It stays atomic without locks: a round is logged
+//! as a whole, these writes cannot fail, and every read waits for the durable writes to its keys.
 
-use pinion_command::{Action, Class, CommandId, KeyedKind};
+use pinion_cluster::exchange::round::WRITE_OVERHEAD_BYTES;
+use pinion_cluster::waiter::Waiter;
+use pinion_command::{Action, Class, CommandId, Keyed, KeyedKind};
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_shard::Admission;
-use pinion_state::Keyspace;
+use pinion_state::operation::Program;
+use pinion_state::{Command, Expire, Key, Keyspace, List, SetWhen};
 use pinion_wal::GroupId;
 
 use super::Core;
 use super::keys::with_program;
-use super::order::{BATCHED_BYTES_MAX, written_bytes};
+use super::order::{BATCHED_BYTES_MAX, Way, written_bytes};
 use crate::connection::conn::Connection;
 use crate::connection::conn::order::Run;
 use crate::connection::conn::takes::is_take;
+use crate::connection::gathering::Shape;
 
 /// The encoding of a command adds at most this much to each argument.
 const ARGUMENT_GROWTH_BYTES: usize = 16;
@@ -23,6 +30,17 @@ const ARGUMENT_GROWTH_BYTES: usize = 16;
 /// A request within both bounds is far below the limit on written bytes.
 const SMALL_ARGUMENTS: usize = 16;
 const SMALL_BYTES: usize = 1 << 20;
+
+/// A command with more keys is not divided.
+const DIVIDED_KEYS_MAX: usize = 512;
+
+/// The command of an action, if it may join a round as one write per key.
+#[inline(always)]
+fn divisible<'r, 'a>(action: &'r Action<'a>) -> Option<&'r Keyed<'a>> {
+    let Action::Keyed(keyed) = action else { return None };
+    (matches!(keyed.kind, KeyedKind::Del | KeyedKind::MSet) && keyed.len() <= DIVIDED_KEYS_MAX)
+        .then_some(keyed)
+}
 
 /// Whether an action is a write that a round can hold.
 #[inline(always)]
@@ -72,7 +90,12 @@ impl Core {
     fn encoded_bytes(&self, action: &Action<'_>, request: &Request<'_>) -> usize {
         match action {
             Action::Operation(operation) => operation.as_operation().bytes().len(),
-            _ => self.connections.request_bytes() + ARGUMENT_GROWTH_BYTES * request.len(),
+            _ => {
+                let further_writes = divisible(action).map_or(0, |keyed| keyed.len() - 1);
+                self.connections.request_bytes()
+                    + ARGUMENT_GROWTH_BYTES * request.len()
+                    + WRITE_OVERHEAD_BYTES * further_writes
+            }
         }
     }
 
@@ -84,15 +107,20 @@ impl Core {
         }
     }
 
-    /// The place of a write's group in the routes, if the write may join the round.
+    /// The way of a write that may join the round.
     #[inline(always)]
     pub(super) fn admit_to_round(
         &mut self,
         action: &Action<'_>,
         request: &Request<'_>,
-    ) -> Result<u32, Admission> {
+    ) -> Result<Way, Admission> {
         if !fits_round(action) {
             return Err(Admission::Closed);
+        }
+        if let Some(keyed) =
+            divisible(action).filter(|keyed| keyed.len() > 1 && self.has_several_groups(keyed))
+        {
+            return self.admit_keys(keyed, self.encoded_bytes(action, request));
         }
         let (routes, mut first, mut is_one_group) = (&self.cluster.routes, None, true);
         action.for_each_key(
@@ -116,7 +144,34 @@ impl Core {
             #[inline(always)]
             |key| self.exchange.note_round_key(key.position().0),
         );
-        Ok(place)
+        Ok(Way::Round(place))
+    }
+
+    #[inline(never)]
+    fn has_several_groups(&self, keyed: &Keyed<'_>) -> bool {
+        let mut places = keyed.keys().map(|key| self.cluster.routes.place_of(key.slot()));
+        places.next().is_some_and(|first| places.any(|place| place != first))
+    }
+
+    /// Admits a command of so many `bytes` as one write per key.
+    #[inline(never)]
+    fn admit_keys(&mut self, keyed: &Keyed<'_>, bytes: usize) -> Result<Way, Admission> {
+        if bytes + WRITE_OVERHEAD_BYTES > self.owner.round_bytes_max() {
+            return Err(Admission::Closed);
+        }
+        for key in keyed.keys() {
+            let (routes, place) = (&self.cluster.routes, self.cluster.routes.place_of(key.slot()));
+            if routes.at(place).core != self.settings.core {
+                return Err(Admission::Closed);
+            }
+            let target = routes.target_at(place);
+            match self.exchange.round_admission(&self.owner, place, target, bytes) {
+                Admission::Open => {}
+                Admission::HasClaims if !self.owner.is_claimed(target.0, key.position().0) => {}
+                admission => return Err(admission),
+            }
+        }
+        Ok(Way::RoundOfKeys)
     }
 
     /// Whether a transaction has claimed a key of an action.
@@ -143,7 +198,7 @@ impl Core {
         let sequence = connection.ring.take_place(connection.arrivals.ticks());
         connection.order.run = Run::Local;
         connection.order.open_ended = (!is_bounded).then_some(sequence);
-        let waiter = pinion_cluster::waiter::Waiter::Conn { conn, place: sequence, command };
+        let waiter = Waiter::Conn { conn, place: sequence, command };
         let (target, keyspace) =
             (self.cluster.routes.target_at(place), Keyspace::of_database(connection.session.client.database));
         connection.wrote(target.0);
@@ -156,5 +211,40 @@ impl Core {
         if self.connections.is_monitored() {
             self.connections.show(conn, command, request);
         }
+    }
+
+    /// Adds one write to the round for each key of an admitted MSET or DEL.
+    #[inline(never)]
+    pub(super) fn join_round_by_key(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) {
+        let shape = if keyed.kind == KeyedKind::Del { Shape::Count } else { Shape::AllOk };
+        let gathering = self.connections.gather(conn, command, shape, keyed.len());
+        let (router, routes) = (&mut self.connections.router, &self.cluster.routes);
+        let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
+        (connection.order.run, connection.order.open_ended) = (Run::Local, None);
+        let keyspace = Keyspace::of_database(connection.session.client.database);
+        for index in 0..keyed.len() {
+            let mut items = keyed.items(index);
+            let name = [items.next().expect("each index has a key")];
+            let key = Key::new(name[0]);
+            let write = match items.next() {
+                Some(value) => {
+                    Command::Set { key, value, when: SetWhen::Always, expire: Expire::Clear, get: false }
+                }
+                None => Command::Del { keys: List::new(&name) },
+            };
+            let (target, waiter) = (
+                routes.target_at(routes.place_of(key.slot())),
+                Waiter::Part { gathering, part: index as u32 },
+            );
+            connection.wrote(target.0);
+            self.exchange.note_round_key(key.position().0);
+            self.exchange.join_round(
+                (target, keyspace),
+                &Program::Command(write),
+                waiter,
+                &mut router.flights,
+            );
+        }
+        router.counters.writes += 1;
     }
 }

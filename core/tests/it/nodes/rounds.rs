@@ -103,9 +103,11 @@ fn a_cold_write_does_not_hide_behind_a_later_one() {
 fn a_crash_keeps_all_writes_of_a_round_or_none() {
     let keys = [3, 2, 1, 0].map(|group| key_in(group, "k"));
     let mut outcomes = std::collections::BTreeSet::new();
-    for steps in 0..8 {
+    let pairs = keys.each_ref().map(|key| format!("{key} 1"));
+    let writes = [format!("SET {}", pairs.join("; SET ")), format!("MSET {}", pairs.join(" "))];
+    for (steps, writes) in (0..8).flat_map(|steps| writes.each_ref().map(|writes| (steps, writes))) {
         let (mut cluster, client) = one_core(seed(723));
-        send(&mut cluster, client, &keys.each_ref().map(|key| format!("SET {key} 1")).join("; "));
+        send(&mut cluster, client, writes);
         (0..steps).for_each(|_| _ = cluster.step());
         cluster.crash(0, Pattern::Nothing);
         cluster.restart(0);
@@ -115,6 +117,44 @@ fn a_crash_keeps_all_writes_of_a_round_or_none() {
         outcomes.insert(format!("{found:?}"));
     }
     assert_eq!(outcomes, [0, 4].map(|count| format!("{:?}", [Value::Int(count)])).into());
+}
+
+/// T15
+#[test]
+fn mset_and_del_across_groups_join_rounds() {
+    let (mut cluster, client) = one_core(seed(729));
+    let [a, b, c] = [0, 1, 3].map(|group| key_in(group, "k"));
+    pipeline(&mut cluster, client, &format!("RPUSH {a} x; SET {b} 0 EX 100"));
+    let jobs = jobs_and_flushes(&cluster).0;
+    let writes = format!("MSET {a} 1 {b} 2 {c} 3 {a} 4; INCR {a}; DEL {c} none {c} {a}0; INCR {c}");
+    let ok = Value::Simple("OK".into());
+    assert_eq!(pipeline(&mut cluster, client, &writes), [ok, Value::Int(5), Value::Int(1), Value::Int(1)]);
+    let found = pipeline(&mut cluster, client, &format!("MGET {a} {b} {c}; TTL {b}; DEL {a} {b} {c}"));
+    assert_eq!(found, [Value::Array(["5", "2", "1"].map(text).into()), Value::Int(-1), Value::Int(3)]);
+    assert_eq!(jobs_and_flushes(&cluster).0, jobs, "a command ran as a job");
+}
+
+/// T15: one group waits for the disk before its part of the MSET, and the other applies its part at once.
+#[test]
+fn no_reader_sees_a_part_of_an_mset() {
+    let [slow, fast, cold] = [key_in(0, "slow"), key_in(3, "fast"), key_in(0, "cold")];
+    let script = format!("EVAL return(redis.call('GET',KEYS[1])) 2 {slow} {fast}");
+    for read in [format!("GET {slow}"), format!("MGET {slow} {fast}"), script] {
+        let (mut cluster, reader) = one_core(seed(730));
+        pipeline(&mut cluster, reader, &format!("SET {cold} {}; PINION FLUSH", "x".repeat(3_000)));
+        cluster.run_until(1_000, |_| false);
+        let writer = cluster.connect(0, 0);
+        pipeline(&mut cluster, writer, &format!("MSET {slow} old {fast} old"));
+        super::leadership::slow_disk(&mut cluster, 0, 20);
+        send(&mut cluster, writer, &format!("APPEND {cold} y; MSET {slow} new {fast} new"));
+        while pipeline(&mut cluster, reader, &format!("GET {fast}")) != [text("new")] {
+            cluster.run_until(1, |_| false);
+        }
+        assert_eq!(cluster.take_received(writer), Some(Vec::new()), "the first write was not cold");
+        let found = format!("{:?}", pipeline(&mut cluster, reader, &read));
+        assert!(found.contains("new") && !found.contains("old"), "{read}: {found}");
+        replies(&mut cluster, writer, 2);
+    }
 }
 
 /// T15: the reply of the GETDEL exceeds the limit, so the value must survive the DEL after it.
@@ -170,6 +210,7 @@ fn bugs_in_the_order_of_one_log_are_caught() {
     for (bug, test) in [
         ("read-misses-open-round", "a_read_sees_the_earlier_writes_of_its_pipeline_and_no_later_ones"),
         ("read-misses-durable-write", "a_cold_write_does_not_hide_behind_a_later_one"),
+        ("read-misses-durable-write", "no_reader_sees_a_part_of_an_mset"),
         ("round-spans-flushes", "a_crash_keeps_all_writes_of_a_round_or_none"),
         ("failed-write-ignored", "no_write_follows_a_command_that_may_exceed_a_limit"),
         ("read-misses-open-round", "chains::pipelines_keep_their_order_on_a_standalone_node"),
