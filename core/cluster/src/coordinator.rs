@@ -379,7 +379,8 @@ impl Coordinator {
         }
         let mut batches: Vec<(Lane, Batch)> = Vec::new();
         // The lane of each connection's last job, if that job has joined a batch.
-        let mut joined: FxHashMap<Client, Option<Lane>> = FxHashMap::default();
+        let mut joined: FxHashMap<Client, Option<Lane>> =
+            FxHashMap::with_capacity_and_hasher(self.queue.len().min(IDLE_CAPACITY), Default::default());
         // The same for the previous job of the queue. The jobs of a pipeline are mostly neighbors.
         let mut previous: Option<(Client, Option<Lane>)> = None;
         self.pipelines.held.clear();

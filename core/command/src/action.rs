@@ -231,6 +231,7 @@ impl<'a> Keyed<'a> {
     }
 
     /// How many keys there are, repetitions counted.
+    #[inline]
     pub fn len(&self) -> usize {
         self.count / self.kind.step()
     }
@@ -241,8 +242,10 @@ impl<'a> Keyed<'a> {
     }
 
     /// The keys, in order. Each is hashed when it is drawn.
+    #[inline]
     pub fn keys(&self) -> impl Iterator<Item = Key<'a>> + use<'a> {
-        self.request.args(self.kind.first()).take(self.count).step_by(self.kind.step()).map(Key::new)
+        let (request, first, step) = (self.request, self.kind.first(), self.kind.step());
+        (0..self.len()).map(move |index| Key::new(request.arg(first + index * step)))
     }
 
     /// Key `index`, and with [`KeyedKind::step`] 2 its value: what a list of a part is made of.

@@ -67,7 +67,7 @@ impl Span {
 impl Action<'_> {
     /// The key of a command that names exactly one.
     #[inline(always)]
-    fn only_key(&self) -> Option<Key<'_>> {
+    pub fn only_key(&self) -> Option<Key<'_>> {
         match self {
             Self::Write(command) => command.single_key(),
             Self::Read(read) => read.single_key(),

@@ -86,7 +86,7 @@ impl Groups {
         }
         let times_ms = [visit.time_ms, visit.latest_ms];
         let added = window.push_mut(DirectKey { prefetch: Prefetch::of(key, member), at, times_ms });
-        group.machine.apply.locate(database, &mut added.prefetch);
+        group.machine.apply.locate(database, &key, &mut added.prefetch);
         true
     }
 

@@ -294,6 +294,10 @@ impl ReplyRouter {
         if self.flights.retries().is_some() && self.drop_for_retry(flight, index, waiter, reply) {
             return;
         }
+        // Most writes end here. Such a reply is too short to need a budget.
+        if let (Waiter::Conn { conn, place, command }, Reply::Ok | Reply::Int(_)) = (waiter, reply) {
+            return self.fill_counted(conn, place, flight, |encoder| encode(command, reply, encoder));
+        }
         if let Some(open) = self.open(flight, index, waiter, reply) {
             if let Waiter::Conn { conn, .. } = waiter
                 && let Some(connection) = self.conns.get(conn)

@@ -14,7 +14,7 @@ use pinion_runtime::ConnId;
 use pinion_shard::Admission;
 use pinion_state::operation::Program;
 use pinion_state::{Command, Expire, Key, Keyspace, List, SetWhen};
-use pinion_wal::GroupId;
+use smallvec::SmallVec;
 
 use super::Core;
 use super::keys::with_program;
@@ -117,69 +117,46 @@ impl Core {
         if !fits_round(action) {
             return Err(Admission::Closed);
         }
-        if let Some(keyed) =
-            divisible(action).filter(|keyed| keyed.len() > 1 && self.has_several_groups(keyed))
-        {
-            return self.admit_keys(keyed, self.encoded_bytes(action, request));
-        }
-        let (routes, mut first, mut is_one_group) = (&self.cluster.routes, None, true);
-        action.for_each_key(
-            #[inline(always)]
-            |key| {
-                let place = routes.place_of(key.slot());
-                is_one_group &= *first.get_or_insert(place) == place;
-            },
-        );
-        let place = first.filter(|_| is_one_group).ok_or(Admission::Closed)?;
-        if routes.at(place).core != self.settings.core {
-            return Err(Admission::Closed);
-        }
-        let (target, bytes) = (routes.target_at(place), self.encoded_bytes(action, request));
-        match self.exchange.round_admission(&self.owner, place, target, bytes) {
-            Admission::Open => {}
-            Admission::HasClaims if !self.has_claimed_key(target.0, action) => {}
-            admission => return Err(admission),
-        }
-        action.for_each_key(
-            #[inline(always)]
-            |key| self.exchange.note_round_key(key.position().0),
-        );
+        let bytes = self.encoded_bytes(action, request);
+        let Some(key) = action.only_key() else { return self.admit_several(action, bytes) };
+        let place = self.admit_key(&key, bytes)?;
+        self.exchange.note_round_key(key.position().0);
         Ok(Way::Round(place))
     }
 
-    #[inline(never)]
-    fn has_several_groups(&self, keyed: &Keyed<'_>) -> bool {
-        let mut places = keyed.keys().map(|key| self.cluster.routes.place_of(key.slot()));
-        places.next().is_some_and(|first| places.any(|place| place != first))
-    }
-
-    /// Admits a command of so many `bytes` as one write per key.
-    #[inline(never)]
-    fn admit_keys(&mut self, keyed: &Keyed<'_>, bytes: usize) -> Result<Way, Admission> {
-        if bytes + WRITE_OVERHEAD_BYTES > self.owner.round_bytes_max() {
+    /// The place of a key's group in the routes, if a write of so many `bytes` to that key may join the round.
+    #[inline(always)]
+    fn admit_key(&mut self, key: &Key<'_>, bytes: usize) -> Result<u32, Admission> {
+        let (routes, place) = (&self.cluster.routes, self.cluster.routes.place_of(key.slot()));
+        if routes.at(place).core != self.settings.core {
             return Err(Admission::Closed);
         }
-        for key in keyed.keys() {
-            let (routes, place) = (&self.cluster.routes, self.cluster.routes.place_of(key.slot()));
-            if routes.at(place).core != self.settings.core {
-                return Err(Admission::Closed);
-            }
-            let target = routes.target_at(place);
-            match self.exchange.round_admission(&self.owner, place, target, bytes) {
-                Admission::Open => {}
-                Admission::HasClaims if !self.owner.is_claimed(target.0, key.position().0) => {}
-                admission => return Err(admission),
-            }
+        let target = routes.target_at(place);
+        match self.exchange.round_admission(&self.owner, place, target, bytes) {
+            Admission::Open => Ok(place),
+            Admission::HasClaims if !self.owner.is_claimed(target.0, key.position().0) => Ok(place),
+            admission => Err(admission),
         }
-        Ok(Way::RoundOfKeys)
     }
 
-    /// Whether a transaction has claimed a key of an action.
     #[inline(never)]
-    fn has_claimed_key(&self, group: GroupId, action: &Action<'_>) -> bool {
-        let mut is_claimed = false;
-        action.for_each_key(|key| is_claimed |= self.owner.is_claimed(group, key.position().0));
-        is_claimed
+    fn admit_several(&mut self, action: &Action<'_>, bytes: usize) -> Result<Way, Admission> {
+        let may_divide =
+            divisible(action).is_some() && bytes + WRITE_OVERHEAD_BYTES <= self.owner.round_bytes_max();
+        let (mut way, mut positions) = (Ok(None), SmallVec::<u64, 16>::new());
+        action.for_each_key(|key| {
+            let Ok(before) = &way else { return };
+            positions.push(key.position().0);
+            way = self.admit_key(&key, bytes).and_then(|place| match before {
+                None => Ok(Some(Way::Round(place))),
+                Some(Way::Round(first)) if *first == place => Ok(Some(Way::Round(place))),
+                _ if may_divide => Ok(Some(Way::RoundOfKeys)),
+                _ => Err(Admission::Closed),
+            });
+        });
+        let way = way?.ok_or(Admission::Closed)?;
+        positions.into_iter().for_each(|position| self.exchange.note_round_key(position));
+        Ok(way)
     }
 
     /// Adds an admitted write to the round.
@@ -237,7 +214,6 @@ impl Core {
                 Waiter::Part { gathering, part: index as u32 },
             );
             connection.wrote(target.0);
-            self.exchange.note_round_key(key.position().0);
             self.exchange.join_round(
                 (target, keyspace),
                 &Program::Command(write),

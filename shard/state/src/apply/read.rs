@@ -194,10 +194,10 @@ impl Apply {
         self.store.history_start
     }
 
-    /// Encodes the row of a key in a database.
+    /// Encodes the row of a key into its prefetch.
     #[inline(always)]
-    pub fn locate(&self, database: u8, prefetch: &mut Prefetch<'_>) {
-        prefetch.place.encode(self.keyspace_of(database), &prefetch.key);
+    pub fn locate(&self, database: u8, key: &Key<'_>, prefetch: &mut Prefetch<'_>) {
+        prefetch.place.encode(self.keyspace_of(database), key);
     }
 
     #[inline]
