@@ -10,23 +10,36 @@ use pinion_runtime::ConnId;
 
 use super::Connections;
 use super::gathering::{Gathering, Shape};
+use super::router::{SHORT_REPLY_BYTES, refuse};
 
 impl Connections {
     /// Answers the current command from this core, after the connection's earlier replies.
     pub fn answer(&mut self, conn: ConnId, encode: impl FnOnce(&mut Encoder<'_>)) {
-        let (flight, start) = (self.own_flight(), self.start_ticks(conn));
-        self.router.answer_here(conn, start, flight, encode);
+        let flight = self.own_flight();
+        if let Some(mut output) = self.router.output(conn) {
+            output.answer_next(flight, encode);
+        }
     }
 
     /// The same for an encoded reply. A long one is rejected if reply memory is full.
     pub fn answer_encoded(&mut self, conn: ConnId, encoded: &[u8]) {
-        let (flight, start) = (self.own_flight(), self.start_ticks(conn));
-        self.router.answer_encoded(conn, start, flight, encoded);
+        if encoded.len() <= SHORT_REPLY_BYTES || self.router.admits(conn, encoded.len()) {
+            return self.answer(conn, |encoder| encoder.raw(encoded));
+        }
+        self.router.counters.replies_refused += 1;
+        self.answer(conn, refuse);
     }
 
-    /// When the last byte of the current command was read.
-    fn start_ticks(&self, conn: ConnId) -> u64 {
-        self.router.conns.get(conn).map_or(0, |connection| connection.arrivals.ticks())
+    /// Answers an earlier command, whose place was taken before.
+    pub(super) fn answer_place(
+        &mut self,
+        conn: ConnId,
+        place: SequenceNumber,
+        encode: impl FnOnce(&mut Encoder<'_>),
+    ) {
+        let flight = self.own_flight();
+        self.router.flights.hold(flight);
+        self.router.fill_counted(conn, place, flight, encode);
     }
 
     /// Answers a command that is refused. After MULTI, that aborts the transaction.

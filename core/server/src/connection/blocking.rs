@@ -161,10 +161,7 @@ impl Connections {
         if let Some(until) = until {
             self.blocked.awaiting.remove(&(until, conn));
         }
-        let flight = self.own_flight();
-        self.router.answer_place(conn, place, flight, |encoder| {
-            reply(command, (!asleep).then_some(copies), encoder)
-        });
+        self.answer_place(conn, place, |encoder| reply(command, (!asleep).then_some(copies), encoder));
         self.go_on(conn);
         true
     }

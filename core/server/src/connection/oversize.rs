@@ -146,8 +146,8 @@ impl Connections {
     pub(super) fn refuse_input(&mut self, conn: ConnId, encode: impl FnOnce(&mut Encoder<'_>)) {
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         connection.begin(Label::NONE);
-        let (flight, start) = (self.own_flight(), self.begun_ticks);
-        self.router.answer_here(conn, start, flight, encode);
+        connection.arrivals.begin(self.begun_ticks);
+        self.answer(conn, encode);
         self.drain(conn);
     }
 

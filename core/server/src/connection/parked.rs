@@ -218,8 +218,7 @@ impl Connections {
     fn answer_unserved(&mut self, conn: ConnId, end: End) {
         let Client { place, command, failing_since, .. } = self.parked.clients[&conn];
         let is_in_doubt = self.parked.clients[&conn].is_in_doubt();
-        let flight = self.own_flight();
-        self.router.answer_place(conn, place, flight, |encoder| match end {
+        self.answer_place(conn, place, |encoder| match end {
             _ if is_in_doubt => encode(command, Reply::Error(ReplyError::Unknown), encoder),
             // A null would claim that the keys were empty.
             End::Timeout if failing_since.is_none() => encoder.null_array(),

@@ -64,9 +64,9 @@ const BUFFERS_MAX: usize = 128;
 const AWAITED_MIN: usize = 1 << 10;
 
 /// Replies up to this length are never refused: an error would be no shorter.
-const SHORT_REPLY_BYTES: usize = 256;
+pub(super) const SHORT_REPLY_BYTES: usize = 256;
 
-fn refuse(encoder: &mut Encoder<'_>) {
+pub(super) fn refuse(encoder: &mut Encoder<'_>) {
     // The words are the same for every command.
     const ANY: CommandId = CommandId::named("ping").expect("the table has it");
     encode(ANY, Reply::Error(ReplyError::Overloaded), encoder);
@@ -518,7 +518,7 @@ impl ReplyRouter {
     }
 
     /// Fills a place of a connection and keeps count of the bytes; drops the reply when the connection is gone.
-    fn fill_counted(
+    pub(super) fn fill_counted(
         &mut self,
         conn: ConnId,
         place: SequenceNumber,
@@ -527,29 +527,6 @@ impl ReplyRouter {
     ) {
         if self.output(conn).map(|mut output| output.fill(place, flight, encode_reply)).is_none() {
             self.flights.release(flight);
-        }
-    }
-
-    /// Like [`ReplyRouter::answer_here`], for an encoded reply that may be too long.
-    pub fn answer_encoded(&mut self, conn: ConnId, start_ticks: u64, flight: u32, encoded: &[u8]) {
-        if encoded.len() <= SHORT_REPLY_BYTES || self.admits(conn, encoded.len()) {
-            return self.answer_here(conn, start_ticks, flight, |encoder| encoder.raw(encoded));
-        }
-        self.counters.replies_refused += 1;
-        self.answer_here(conn, start_ticks, flight, refuse);
-    }
-
-    /// Answers a command of a connection that needs no group, in its order.
-    #[inline]
-    pub fn answer_here(
-        &mut self,
-        conn: ConnId,
-        start_ticks: u64,
-        flight: u32,
-        encode_reply: impl FnOnce(&mut Encoder<'_>),
-    ) {
-        if let Some(mut output) = self.output(conn) {
-            output.answer_at(start_ticks, flight, encode_reply);
         }
     }
 
@@ -567,18 +544,6 @@ impl ReplyRouter {
             self.list(conn);
         }
         admitted
-    }
-
-    /// Fills a place that was taken before, from this core.
-    pub fn answer_place(
-        &mut self,
-        conn: ConnId,
-        place: SequenceNumber,
-        flight: u32,
-        encode_reply: impl FnOnce(&mut Encoder<'_>),
-    ) {
-        self.flights.hold(flight);
-        self.fill_counted(conn, place, flight, encode_reply);
     }
 
     /// Drops the replies of a connection, including those that still arrive.

@@ -65,13 +65,6 @@ impl Timeouts {
         self.looks.peek().map(|Reverse((due, ..))| *due)
     }
 
-    /// Looks at what a connection leaves untaken, once, however often it comes above the soft limit until then.
-    fn suspect(&mut self, connection: &mut Connection, until: Mono) {
-        if !std::mem::replace(&mut connection.suspected, true) {
-            self.looks.push(Reverse((until, connection.id, For::Untaken)));
-        }
-    }
-
     /// Looks whether a connection and its client wait for each other, when they may have done so for long enough.
     pub fn watch(&mut self, connection: &mut Connection, earliest: Mono) {
         if !std::mem::replace(&mut connection.watched, true) {
@@ -142,7 +135,10 @@ impl Connections {
             self.timeouts.looks.pop();
             match why {
                 For::Silence => self.look_for_silence(conn),
-                For::Untaken => self.look_for_untaken(conn, rules),
+                For::Untaken => {
+                    self.router.conns.get_mut(conn).into_iter().for_each(|it| it.suspected = false);
+                    self.limit_untaken(conn, rules);
+                }
                 For::Deadlock => self.look_for_deadlock(conn),
                 For::Discard => self.look_for_end_of_request(conn),
                 For::Throttle => {
@@ -184,21 +180,6 @@ impl Connections {
         self.cut(conn);
     }
 
-    fn look_for_untaken(&mut self, conn: ConnId, rules: &ClientRules) {
-        let Some(connection) = self.router.conns.get_mut(conn).filter(|conn| !conn.cut) else { return };
-        let limit = *rules.output.of(connection.is_subscriber());
-        connection.suspected = false;
-        let Some(since) = connection.above_soft_since else { return };
-        let until = since.plus_millis(u64::from(limit.soft_secs) * 1_000);
-        if limit.soft_bytes == 0 || (connection.reply_bytes() as u64) < limit.soft_bytes {
-            connection.above_soft_since = None;
-        } else if until > self.now.mono {
-            self.timeouts.suspect(connection, until);
-        } else {
-            self.cut_for_untaken(conn);
-        }
-    }
-
     fn look_for_deadlock(&mut self, conn: ConnId) {
         let (now, spare_bytes) = (self.now.mono, self.router.spare_bytes());
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
@@ -229,18 +210,20 @@ impl Connections {
     /// Applies `client-output-buffer-limit`.
     #[cold]
     pub fn limit_untaken(&mut self, conn: ConnId, rules: &ClientRules) {
-        let Some(connection) = self.router.conns.get_mut(conn) else { return };
-        let limit = *rules.output.of(connection.is_subscriber());
+        let Some(connection) = self.router.conns.get_mut(conn).filter(|it| !it.cut) else { return };
+        let (limit, now) = (rules.output.of(connection.is_subscriber()), self.now.mono);
         let bytes = connection.reply_bytes() as u64;
-        if limit.hard_bytes > 0 && bytes >= limit.hard_bytes {
-            return self.cut_for_untaken(conn);
-        }
-        if limit.soft_bytes == 0 || bytes < limit.soft_bytes {
-            connection.above_soft_since = None;
-        } else if connection.above_soft_since.is_none() {
-            connection.above_soft_since = Some(self.now.mono);
-            let until = self.now.mono.plus_millis(u64::from(limit.soft_secs) * 1_000);
-            self.timeouts.suspect(connection, until);
+        let reaches = |limit_bytes| limit_bytes > 0 && bytes >= limit_bytes;
+        let since = reaches(limit.soft_bytes).then(|| connection.above_soft_since.unwrap_or(now));
+        connection.above_soft_since = since;
+        // Even with a time of 0, the reply is offered to the client first.
+        let until = since.map(|since| since.plus_millis((u64::from(limit.soft_secs) * 1_000).max(1)));
+        if reaches(limit.hard_bytes) || until.is_some_and(|until| until <= now) {
+            self.cut_for_untaken(conn);
+        } else if let Some(until) = until
+            && !std::mem::replace(&mut connection.suspected, true)
+        {
+            self.timeouts.looks.push(Reverse((until, conn, For::Untaken)));
         }
     }
 }

@@ -96,14 +96,8 @@ impl Output<'_> {
     /// Answers the command that is beginning.
     #[inline(always)]
     pub fn answer_next(&mut self, flight: u32, encode: impl FnOnce(&mut Encoder<'_>)) {
-        self.answer_at(self.connection.arrivals.ticks(), flight, encode);
-    }
-
-    /// The same for a command whose last byte was read at `start_ticks`.
-    #[inline(always)]
-    pub fn answer_at(&mut self, start_ticks: u64, flight: u32, encode: impl FnOnce(&mut Encoder<'_>)) {
         self.flights.hold(flight);
-        let ring = &mut self.connection.ring;
+        let (start_ticks, ring) = (self.connection.arrivals.ticks(), &mut self.connection.ring);
         let place = (!ring.is_empty()).then(|| ring.take_place(start_ticks));
         self.put(place.ok_or(start_ticks), flight, encode);
     }

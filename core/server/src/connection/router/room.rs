@@ -96,7 +96,7 @@ impl ReplyRouter {
 
     /// Whether `conn` may get a complete reply of `bytes`.
     #[inline]
-    pub(super) fn admits(&mut self, conn: ConnId, bytes: usize) -> bool {
+    pub(crate) fn admits(&mut self, conn: ConnId, bytes: usize) -> bool {
         bytes == 0
             || self.send_buffers.reach(self.unsent_bytes + bytes)
             || self.overdraw(conn, bytes, LONG_BYTES)
