@@ -35,7 +35,6 @@ pub mod portion;
 mod pressure;
 pub mod report;
 pub mod router;
-
 mod sender;
 mod settle;
 mod subscriptions;
@@ -46,7 +45,6 @@ mod wait;
 
 use blocking::Blocked;
 use clients::Traffic;
-
 use intake::Intake;
 pub use keyspace::PAGE_ROWS;
 use monitors::Monitors;

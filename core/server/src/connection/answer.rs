@@ -68,7 +68,7 @@ impl Connections {
     pub fn gather(&mut self, conn: ConnId, command: CommandId, shape: Shape, parts: usize) -> u32 {
         let place = self.place(conn);
         let protocol = self.router.conns.get(conn).map_or_else(Default::default, |conn| conn.protocol());
-        let parts = u32::try_from(parts).expect("groups are few");
+        let parts = u32::try_from(parts).expect("groups and divided keys are few");
         self.router.gatherings.insert(Gathering::new(conn, place, command, protocol, shape, parts))
     }
 

@@ -21,13 +21,12 @@ use crate::connection::router::Committed;
 pub enum Shape {
     /// The error of a request depends on whether its key exists.
     Judge(Verdict),
-
     /// A page of SCAN. When the group's last page came, the cursor goes on with the next range.
     Scan {
         /// The position of the next range; 0 when this is the last one.
         next_range: u64,
     },
-    /// A sum: of the keys that DEL has removed, or of the pages of DBSIZE.
+    /// The sum of the pages of DBSIZE.
     Count,
     /// The writes of an MSET.
     AllOk,
@@ -296,7 +295,6 @@ impl Gathering {
             watch.observe(part, reply);
         }
         match (reply, &mut self.shape) {
-            (Reply::Int(number), _) => self.sum = self.sum.saturating_add(number),
             (Reply::Error(error), _) => drop(self.error.get_or_insert(error)),
             (Reply::Page { cursor, count }, Shape::Count | Shape::Slot { keys: None, .. }) => {
                 self.sum = self.sum.saturating_add(i64::from(count));
@@ -364,7 +362,6 @@ impl Gathering {
         }
         match &self.shape {
             Shape::Count | Shape::Slot { keys: None, .. } => encoder.integer(self.sum),
-
             Shape::AllOk | Shape::Cores(_) | Shape::Watch(_) => encoder.ok(),
             Shape::Judge(_) | Shape::Exec(_) => unreachable!("its reply is translated"),
             Shape::Random(random) => match random.picked() {
@@ -456,13 +453,8 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_added_and_the_first_error_wins() {
-        let mut sum = gathering(Shape::Count, 3);
-        assert_eq!(sum.part(0, Reply::Int(2)), Step::Wait);
-        assert_eq!(sum.part(0, Reply::Int(0)), Step::Wait);
-        assert_eq!(sum.part(0, Reply::Int(5)), Step::Whole);
-        assert_eq!(text(&sum), ":7\r\n");
-        let mut failed = gathering(Shape::Count, 2);
+    fn the_first_error_wins() {
+        let mut failed = gathering(Shape::AllOk, 2);
         failed.part(0, Reply::Error(ReplyError::WrongType));
         assert_eq!(failed.part(0, Reply::Ok), Step::Whole);
         assert!(text(&failed).starts_with("-WRONGTYPE"));

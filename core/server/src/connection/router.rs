@@ -10,7 +10,6 @@
 //! a write or a job goes to the `overflow`.
 
 mod collect;
-
 mod displaced;
 mod feed;
 mod message_reserve;
@@ -18,7 +17,6 @@ mod output;
 mod overflow;
 mod parked;
 mod record;
-
 mod reports;
 mod retry;
 mod room;
@@ -447,7 +445,6 @@ impl ReplyRouter {
             }
             Waiter::Part { gathering, part } => {
                 let step = self.gatherings.get_mut(gathering).part(part, reply);
-
                 self.step(gathering, part, flight, step);
             }
             Waiter::Census { place } => {

@@ -52,7 +52,7 @@ fn refuse_growth<'a>(resolved: &mut Resolved<'a>, request: &Request<'a>, refusal
 }
 
 impl Core {
-    /// Starts a command that is neither a direct read nor a single write in the round.
+    /// Starts a command that is neither a direct read nor a [`Way::Round`].
     #[inline(never)]
     pub(super) fn dispatch(
         &mut self,

@@ -3,8 +3,9 @@
 //! A write in a round is in the log before its result is known. So no write follows a command that may still fail for
 //! the size of its data, and the log holds at most one costly command of a connection.
 //!
-//! An MSET or DEL with keys in several groups joins as one write per key. It stays atomic without locks: a round is logged
-//! as a whole, these writes cannot fail, and every read waits for the durable writes to its keys.
+//! An MSET with keys in several groups joins as one SET per key. It stays atomic without locks: a round is logged as a
+//! whole, and every read waits for the durable writes to its keys. These SETs cannot fail, because they read no rows.
+//! A write that reads, such as DEL, could find a damaged row in one group after the others have applied their parts.
 
 use pinion_cluster::exchange::round::WRITE_OVERHEAD_BYTES;
 use pinion_cluster::waiter::Waiter;
@@ -13,7 +14,7 @@ use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_shard::Admission;
 use pinion_state::operation::Program;
-use pinion_state::{Command, Expire, Key, Keyspace, List, SetWhen};
+use pinion_state::{Command, Expire, Key, Keyspace, SetWhen};
 use smallvec::SmallVec;
 
 use super::Core;
@@ -38,8 +39,7 @@ const DIVIDED_KEYS_MAX: usize = 512;
 #[inline(always)]
 fn divisible<'r, 'a>(action: &'r Action<'a>) -> Option<&'r Keyed<'a>> {
     let Action::Keyed(keyed) = action else { return None };
-    (matches!(keyed.kind, KeyedKind::Del | KeyedKind::MSet) && keyed.len() <= DIVIDED_KEYS_MAX)
-        .then_some(keyed)
+    (keyed.kind == KeyedKind::MSet && keyed.len() <= DIVIDED_KEYS_MAX).then_some(keyed)
 }
 
 /// Whether an action is a write that a round can hold.
@@ -141,8 +141,11 @@ impl Core {
 
     #[inline(never)]
     fn admit_several(&mut self, action: &Action<'_>, bytes: usize) -> Result<Way, Admission> {
-        let may_divide =
-            divisible(action).is_some() && bytes + WRITE_OVERHEAD_BYTES <= self.owner.round_bytes_max();
+        let interest = self.connections.router.feed.interest;
+        let reads_keys = interest.new_keys || interest.expiry;
+        let may_divide = divisible(action).is_some()
+            && !reads_keys
+            && bytes + WRITE_OVERHEAD_BYTES <= self.owner.round_bytes_max();
         let (mut way, mut positions) = (Ok(None), SmallVec::<u64, 16>::new());
         action.for_each_key(|key| {
             let Ok(before) = &way else { return };
@@ -190,25 +193,19 @@ impl Core {
         }
     }
 
-    /// Adds one write to the round for each key of an admitted MSET or DEL.
+    /// Adds one write to the round for each key of an admitted MSET.
     #[inline(never)]
     pub(super) fn join_round_by_key(&mut self, conn: ConnId, command: CommandId, keyed: &Keyed<'_>) {
-        let shape = if keyed.kind == KeyedKind::Del { Shape::Count } else { Shape::AllOk };
-        let gathering = self.connections.gather(conn, command, shape, keyed.len());
+        let gathering = self.connections.gather(conn, command, Shape::AllOk, keyed.len());
         let (router, routes) = (&mut self.connections.router, &self.cluster.routes);
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
         (connection.order.run, connection.order.open_ended) = (Run::Local, None);
         let keyspace = Keyspace::of_database(connection.session.client.database);
         for index in 0..keyed.len() {
             let mut items = keyed.items(index);
-            let name = [items.next().expect("each index has a key")];
-            let key = Key::new(name[0]);
-            let write = match items.next() {
-                Some(value) => {
-                    Command::Set { key, value, when: SetWhen::Always, expire: Expire::Clear, get: false }
-                }
-                None => Command::Del { keys: List::new(&name) },
-            };
+            let [key, value] = [(); 2].map(|()| items.next().expect("each index has a key and a value"));
+            let key = Key::new(key);
+            let write = Command::Set { key, value, when: SetWhen::Always, expire: Expire::Clear, get: false };
             let (target, waiter) = (
                 routes.target_at(routes.place_of(key.slot())),
                 Waiter::Part { gathering, part: index as u32 },

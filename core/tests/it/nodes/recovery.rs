@@ -96,7 +96,7 @@ fn lost_cluster(default: u64) -> (Cluster, Image) {
     (cluster, image)
 }
 
-fn path_with(image: &Image, start: &str, end: &str) -> String {
+pub fn path_with(image: &Image, start: &str, end: &str) -> String {
     let mut paths = image.paths().into_iter().map(|(path, _)| path);
     paths.find(|path| path.starts_with(start) && path.ends_with(end)).expect("there is such a file")
 }

@@ -6,6 +6,7 @@ use pinion_protocol::resp::reply::Value;
 use pinion_state::{Key, SLOT_COUNT};
 
 use super::order::{pipeline, replies, send};
+use super::recovery::{crash_all, path_with, start_from};
 use super::*;
 
 const GROUPS: u16 = 4;
@@ -121,17 +122,36 @@ fn a_crash_keeps_all_writes_of_a_round_or_none() {
 
 /// T15
 #[test]
-fn mset_and_del_across_groups_join_rounds() {
+fn mset_across_groups_joins_a_round() {
     let (mut cluster, client) = one_core(seed(729));
     let [a, b, c] = [0, 1, 3].map(|group| key_in(group, "k"));
     pipeline(&mut cluster, client, &format!("RPUSH {a} x; SET {b} 0 EX 100"));
     let jobs = jobs_and_flushes(&cluster).0;
-    let writes = format!("MSET {a} 1 {b} 2 {c} 3 {a} 4; INCR {a}; DEL {c} none {c} {a}0; INCR {c}");
+    let writes = format!("MSET {a} 1 {b} 2 {c} 3 {a} 4; INCR {a}; DEL {c}; INCR {c}");
     let ok = Value::Simple("OK".into());
     assert_eq!(pipeline(&mut cluster, client, &writes), [ok, Value::Int(5), Value::Int(1), Value::Int(1)]);
-    let found = pipeline(&mut cluster, client, &format!("MGET {a} {b} {c}; TTL {b}; DEL {a} {b} {c}"));
-    assert_eq!(found, [Value::Array(["5", "2", "1"].map(text).into()), Value::Int(-1), Value::Int(3)]);
+    let found = pipeline(&mut cluster, client, &format!("MGET {a} {b} {c}; TTL {b}"));
+    assert_eq!(found, [Value::Array(["5", "2", "1"].map(text).into()), Value::Int(-1)]);
     assert_eq!(jobs_and_flushes(&cluster).0, jobs, "a command ran as a job");
+}
+
+/// The event class `n` makes an MSET read its keys, as DEL does.
+#[test]
+fn a_write_across_groups_that_reads_a_damaged_row_changes_nothing() {
+    let [first, damaged, beside] = [key_in(0, "k"), key_in(3, "damaged"), key_in(3, "k")];
+    for write in [format!("DEL {first} {damaged}"), format!("MSET {first} new {damaged} new")] {
+        let (mut cluster, client) = one_core(seed(731));
+        pipeline(&mut cluster, client, &format!("SET {damaged} old; PINION FLUSH"));
+        pipeline(&mut cluster, client, &format!("SET {first} old; SET {beside} old"));
+        let mut image = crash_all(&mut cluster);
+        image.flip(&path_with(&image, "tree-00000019/", ".table"), 20, 1);
+        let client = start_from(&mut cluster, &image);
+        let listener = cluster.connect(0, 0);
+        pipeline(&mut cluster, listener, "CONFIG SET notify-keyspace-events En; PSUBSCRIBE *");
+        let reply = pipeline(&mut cluster, client, &write);
+        let found = pipeline(&mut cluster, client, &format!("GET {first}; GET {beside}"));
+        assert_eq!(found, ["old", "old"].map(text), "{write}: {reply:?}");
+    }
 }
 
 /// T15: one group waits for the disk before its part of the MSET, and the other applies its part at once.
