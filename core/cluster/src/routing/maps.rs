@@ -35,6 +35,9 @@ const LIBRARY_BYTES_MAX: usize = 64;
 const LOST_RANGES_MAX: usize = 1_024;
 /// This library reads the map before each keyspace command, and does not retry one.
 const REFRESHING_LIBRARY: &[u8] = b"go-redis";
+/// A client of this library refreshes its map by connecting anew, and may read it from another node. Its retry needs
+/// no proof, because such a client opens its connections when it reads the map.
+const RECONNECTING_LIBRARY: &[u8] = b"node-redis";
 const NEVER: Mono = Mono(0);
 
 /// What is known of one connection's use of the slot map.
@@ -68,7 +71,7 @@ struct Host {
     /// The time of the oldest map that one of them may have.
     oldest_map: Option<Mono>,
     refused: Option<Mono>,
-    /// Until then, one new connection counts as the retry of a client that has read the map again.
+    /// Until then, one new connection counts as the retry of a refused client.
     retries_until: Mono,
     scan_began: Option<Mono>,
     used: Mono,
@@ -164,9 +167,10 @@ impl Maps {
                 true
             } else if is_recent(&changed) && host.oldest_map.is_some_and(|oldest| oldest < changed) {
                 refreshed = now;
-                // Its client may read the map from another node, and retry on yet another connection.
-                let is_retry = now < host.retries_until;
-                host.retries_until = if is_retry { NEVER } else { now.plus_millis(RETRY_MS) };
+                let is_retry = now < std::mem::take(&mut host.retries_until);
+                if !is_retry && caller.library.starts_with(RECONNECTING_LIBRARY) {
+                    host.retries_until = now.plus_millis(RETRY_MS);
+                }
                 !is_retry
             } else {
                 false

@@ -88,9 +88,11 @@ fn a_client_that_may_lack_a_primary_is_told_to_refresh_its_map() {
     let readers = lines.map(|_| cluster.connect(0, 0));
     readers.iter().for_each(|client| drop(whole(&mut cluster, *client, "CLUSTER SLOTS")));
     let (pooled, plain) = (connect_library(&mut cluster, 1, "pool"), cluster.connect(1, 0));
-    let short = connect_library(&mut cluster, 0, "reconnects");
-    whole(&mut cluster, short, "CLUSTER SHARDS");
-    cluster.vanish(short);
+    for library in ["reconnects", "node-redis"] {
+        let short = connect_library(&mut cluster, 0, library);
+        whole(&mut cluster, short, "CLUSTER SHARDS");
+        cluster.vanish(short);
+    }
     return_node_2(&mut cluster);
 
     let is_refused =
@@ -113,11 +115,14 @@ fn a_client_that_may_lack_a_primary_is_told_to_refresh_its_map() {
     let asked = ["CLUSTER SLOTS", "DBSIZE", "CLUSTER SLOTS", "DBSIZE", "DBSIZE"];
     assert_eq!(asked.map(&mut ask), [false, true, false, false, true]);
 
-    // Such a client may read the map from another node.
+    // Only node-redis gets a retry without reading the map from this node.
     cluster.run_until(3_000, |_| false);
-    for expected in [true, false, true] {
-        let client = connect_library(&mut cluster, 0, "reconnects");
-        assert_eq!(is_refused(&mut cluster, client, "DBSIZE"), expected);
+    for (library, expected) in [("reconnects", [true; 3]), ("node-redis", [true, false, true])] {
+        let refusals = expected.map(|_| {
+            let client = connect_library(&mut cluster, 0, library);
+            is_refused(&mut cluster, client, "DBSIZE")
+        });
+        assert_eq!(refusals, expected, "{library}");
     }
 
     // A retry on the same connection leaves nothing for another client.
