@@ -108,7 +108,7 @@ impl Planner<'_> {
                     let state = if self.is_dead(node) { "is dead" } else { "has failed to receive it" };
                     let why = format!("it waits for {}, which {state}", self.name(node));
                     // The node may have joined since the report, so a job with too few voters could remove one.
-                    // A pin would also keep that lower number.
+                    // A pin would also keep that lower number. Without a target, a later repair adds the voter again.
                     match (has < wanted).then(|| self.target(range, None, &range.failed)) {
                         Some(Target::Found(to)) => self.replace(Kind::Repair, index, None, Some(to), &why),
                         Some(Target::Later) => {}
