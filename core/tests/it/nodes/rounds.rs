@@ -141,7 +141,9 @@ fn a_write_across_groups_that_reads_a_damaged_row_changes_nothing() {
     let [first, damaged, beside] = [key_in(0, "k"), key_in(3, "damaged"), key_in(3, "k")];
     for write in [format!("DEL {first} {damaged}"), format!("MSET {first} new {damaged} new")] {
         let (mut cluster, client) = one_core(seed(731));
-        pipeline(&mut cluster, client, &format!("SET {damaged} old; PINION FLUSH"));
+        pipeline(&mut cluster, client, &format!("SET {damaged} old"));
+        pipeline(&mut cluster, client, "PINION FLUSH");
+        cluster.run_until(1_000, |_| false);
         pipeline(&mut cluster, client, &format!("SET {first} old; SET {beside} old"));
         let mut image = crash_all(&mut cluster);
         image.flip(&path_with(&image, "tree-00000019/", ".table"), 20, 1);
