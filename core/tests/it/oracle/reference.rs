@@ -156,7 +156,7 @@ impl Reference {
                 let keys = &request[find("streams").unwrap_or(request.len())..];
                 keys.iter().filter_map(|key| Some(create(key, names?))).collect()
             }
-            _ => super::sort::prelude(request).into_iter().collect(),
+            _ => super::sort::prelude(request),
         }
     }
 

@@ -58,10 +58,15 @@ pub(super) fn is_unpredictable(command: &[Vec<u8>]) -> bool {
     has("*") || is_unordered && !has("store")
 }
 
-/// A read that must precede a SORT. SORT in Redis does not clear `errno`, so one overflow would fail
-/// later sorts. Parsing a weight clears it.
-pub(super) fn prelude(command: &[Vec<u8>]) -> Option<Request> {
-    word(command, 0).starts_with(b"sort").then(|| words("zunion 1 {a}absent weights 1"))
+/// The reads that must precede a SORT. SORT in Redis does not clear `errno`, so one overflow would fail
+/// later sorts. Parsing a weight clears it. The first SORT of a sorted set converts its encoding, which
+/// sets `errno` for a subnormal score. So an empty SORT comes before that.
+pub(super) fn prelude(command: &[Vec<u8>]) -> Vec<Request> {
+    let Some(key) = command.get(1).filter(|_| word(command, 0).starts_with(b"sort")) else {
+        return Vec::new();
+    };
+    let convert = [words("sort_ro"), vec![key.clone()], words("by nosort limit 0 0")].concat();
+    vec![convert, words("zunion 1 {a}absent weights 1")]
 }
 
 fn node(groups: u32) -> Simulated {
@@ -83,7 +88,7 @@ fn random_sorts_match_the_reference_server() {
         (Connection::open(redis.address).expect("it answers"), node(1 + 3 * (seed % 2) as u32));
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut both = |line: &str| {
-        if let Some(read) = prelude(&words(line)) {
+        for read in prelude(&words(line)) {
             redis.ask(&read);
         }
         let (left, right) = (redis.ask(&words(line)), node.ask(&words(line)));
