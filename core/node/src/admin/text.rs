@@ -172,7 +172,7 @@ const COUNTERS: &[Shown] = &[
         |of| of.transactions,
         Total,
         "transactions",
-        "Scripts, and commands or MULTI blocks over several groups",
+        "Scripts, and commands or MULTI blocks that lock several groups",
     ),
     (|of| of.transaction_conflicts, Total, "transaction_conflicts", "Lock requests that found a key taken"),
     (|of| of.transaction_retries, Total, "transaction_retries", "Runs of a transaction that had no effect"),
