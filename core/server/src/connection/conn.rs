@@ -306,8 +306,11 @@ impl Connection {
     /// How many commands may begin before its limits are checked again. It is at least 1.
     #[inline]
     pub(crate) fn window_commands(&self, crowded: bool) -> usize {
+        // CLIENT CACHING applies to one command.
+        let is_single =
+            crowded || self.session.client.tracking.as_ref().is_some_and(|it| it.is_caching_given);
         let by_bytes =
-            if crowded { 1 } else { LONG_BYTES / self.newest_bytes.unwrap_or(UNKNOWN_BYTES).max(1) };
+            if is_single { 1 } else { LONG_BYTES / self.newest_bytes.unwrap_or(UNKNOWN_BYTES).max(1) };
         by_bytes.min(PENDING_REPLIES_MAX - self.ring.len()).clamp(1, super::intake::WINDOW_COMMANDS)
     }
 

@@ -234,7 +234,10 @@ fn parse_with(server: &mut impl Server, conn: ConnId, bytes: &[u8], arena: &mut 
             return conns.stall(conn, at, WaitReason::Capacity);
         }
         match server.run_window(conn, bytes, at, arena) {
-            Progress::Next(end) => at = end,
+            Progress::Next(end) => {
+                debug_assert!(end > at, "a window starts a command, or waits");
+                at = end;
+            }
             Progress::Wait(at, reason) => return server.connections().stall(conn, at, reason),
             Progress::Incomplete { at, need } => {
                 if let Some(connection) = server.connections().router.conns.get_mut(conn) {

@@ -119,7 +119,7 @@ impl Core {
         let (begun, flight) = (self.clock.counter(), self.connections.direct_flight());
         let Some(connection) = self.connections.router.conns.get(conn) else { return (0, false) };
         let (client, follows_writes) = (&connection.session.client, connection.awaits_writes());
-        let (database, tracking) = (client.database, client.tracking.as_ref().map(|it| it.is_caching_given));
+        let (database, is_tracking) = (client.database, client.tracking.is_some());
 
         // The keys of read number `n` are `keys[ends[n]..ends[n + 1]]`.
         let (mut keys, mut ends, mut count) = (Window::with_capacity(key_count), [0; WINDOW_COMMANDS + 1], 0);
@@ -130,17 +130,15 @@ impl Core {
             count += 1;
             ends[count] = keys.len();
         }
-        // CLIENT CACHING applies to one command.
-        let is_cut = tracking == Some(true) && count > 1;
-        let slots = &slots[..if is_cut { 1 } else { count }];
-        if tracking.is_some() {
+        let slots = &slots[..count];
+        if is_tracking {
             slots
                 .iter()
                 .for_each(|slot| self.connections.track_command(conn, slot.command, false, &slot.request));
         }
         self.owner.prefetch_direct(&mut keys);
 
-        let (mut done, mut must_queue) = (0, !is_cut);
+        let (mut done, mut must_queue) = (0, true);
         while done < slots.len() {
             let Some(mut output) = self.connections.router.output(conn) else { break };
             let mut stop = None;
