@@ -111,8 +111,12 @@ fn reads_are_counted_by_what_they_found() {
     let lines = ["SET a 1", "INCR b", "GET a", "GET c", "EXISTS a b c c", "MGET a c", "TTL c", "STRLEN b"];
     let replies = "+OK\r\n:1\r\n$1\r\n1\r\n$-1\r\n:2\r\n*2\r\n$1\r\n1\r\n$-1\r\n:-2\r\n:1\r\n";
     expect(&mut node, client, &lines.map(words).concat(), replies);
+    // These run as jobs. Only the GET reads.
+    let lines = ["MSETNX a 1 b 1 c 1 d 1", "MULTI", "HSET h f v", "RPOP l", "GET a", "EXEC"];
+    let replies = ":0\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n:1\r\n$-1\r\n$1\r\n1\r\n";
+    expect(&mut node, client, &lines.map(words).concat(), replies);
     let info = call(&mut node, client, "INFO stats", |reply| reply.ends_with(b"\r\n\r\n"));
-    for line in ["keyspace_hits:5", "keyspace_misses:5"] {
+    for line in ["keyspace_hits:6", "keyspace_misses:5"] {
         assert!(info.lines().any(|found| found == line), "{line} is missing in {info}");
     }
 }

@@ -371,6 +371,15 @@ impl<'a> Program<'a> {
         }
     }
 
+    /// Whether it writes, and is no MULTI block.
+    pub(crate) fn is_one_write(&self) -> bool {
+        match self {
+            Self::Operation(operation) => operation.split().0 != Exec::OPCODE && operation.writes(),
+            Self::Command(_) | Self::Reap(_) => true,
+            Self::Read(_) => false,
+        }
+    }
+
     /// Passes each key to `each`. Returns true if the program also affects keys that it does not name.
     pub fn for_each_key(&self, mut each: impl FnMut(Key<'a>)) -> bool {
         let mut is_keyspace_wide = false;

@@ -222,6 +222,7 @@ pub(crate) struct Savepoint {
     reply_len: usize,
     written_bytes: usize,
     events: usize,
+    lookups: [u64; 2],
 }
 
 /// The place of a header in the reply, for a count that is known only later.
@@ -391,12 +392,17 @@ impl Tx {
             reply_len: self.reply.len(),
             written_bytes: self.written_bytes,
             events: self.events.len(),
+            lookups: self.lookups,
         }
     }
 
     /// Ends the command that began at `savepoint`. If it failed, its error replaces its effects.
     /// Fails if the commands so far have done more work than a MULTI block may.
-    pub fn conclude(&mut self, savepoint: &Savepoint, result: Done) -> Done {
+    pub fn conclude(&mut self, savepoint: &Savepoint, program: &Program<'_>, result: Done) -> Done {
+        // As in Redis, only reads count as keyspace hits and misses.
+        if self.lookups != savepoint.lookups && program.is_one_write() {
+            self.lookups = savepoint.lookups;
+        }
         let ExecLimits { row_work_bytes, work_bytes_max, .. } = self.limits;
         let is_complete = matches!(result, Ok(()) | Err(Stop::Error(_) | Stop::Failure(_)));
         if is_complete && self.processed_bytes + self.rows * row_work_bytes > work_bytes_max {

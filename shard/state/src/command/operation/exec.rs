@@ -139,7 +139,7 @@ impl<'a> Exec<'a> {
                 Some(done) => done,
                 None => Step::run(operation, None, tx).await,
             };
-            tx.conclude(&savepoint, result)?;
+            tx.conclude(&savepoint, &Program::Operation(operation), result)?;
         }
         Ok(())
     }

@@ -125,7 +125,7 @@ impl Tx {
             Ok(()) => program.run_with(only_key, self).await,
             stop => stop,
         };
-        self.conclude(&savepoint, result)
+        self.conclude(&savepoint, &program, result)
     }
 
     /// The reply of the last command of a job.
