@@ -4,8 +4,9 @@ use pinion_mesh::blocking_job::BlockingJob;
 use pinion_protocol::bus::Space;
 use pinion_protocol::resp::Request;
 use pinion_state::operation::keyspace::{Query, Write};
-use pinion_state::operation::{Encode, OperationBuf};
+use pinion_state::operation::{Encode, OperationBuf, Program};
 use pinion_state::{BitOp, Command, Key, LcsAnswer, List, Read, TypeFilter};
+use smallvec::SmallVec;
 
 use super::family::{BetweenDatabases, BitField, Restore};
 use super::verdict::Verdict;
@@ -101,6 +102,33 @@ pub enum Action<'a> {
 }
 
 impl Action<'_> {
+    /// Passes what a group executes for this action to `with`.
+    #[inline(always)]
+    pub fn with_program<R>(&self, with: impl FnOnce(&Program<'_>) -> R) -> R {
+        let (items, fields): (SmallVec<&[u8], 16>, _);
+        with(&match self {
+            Self::Write(write) => Program::Command(*write),
+            Self::Read(read) => Program::Read(*read),
+            Self::Operation(operation) | Self::Records(operation) => {
+                Program::Operation(operation.as_operation())
+            }
+            Self::Keyed(keyed) => {
+                items = (0..keyed.len()).flat_map(|index| keyed.items(index)).collect();
+                let write = keyed.write(List::new(&items)).map(Program::Command);
+                write.or_else(|| keyed.read(List::new(&items)).map(Program::Read)).expect("it is one of them")
+            }
+            Self::BitField(field) => {
+                fields = field.packed();
+                match (field.key, &fields) {
+                    (key, fields) if field.writes => Program::Command(Command::BitField { key, fields }),
+                    (key, fields) => Program::Read(Read::BitField { key, fields }),
+                }
+            }
+            Self::Judge { key, .. } => Program::Read(Read::Type { key: *key }),
+            _ => unreachable!("it has no keys, or its payload was unpacked"),
+        })
+    }
+
     /// Encodes an operation.
     pub(super) fn operation(operation: &impl Encode) -> Self {
         Self::Operation(operation.encode())

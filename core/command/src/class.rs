@@ -5,7 +5,7 @@ use crate::table::{COUNT, Spec, TABLE};
 
 /// A set of classes. A [`Spec`] declares those that do not follow from its flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Class(u8);
+pub struct Class(u16);
 
 impl Class {
     pub const NONE: Self = Self(0);
@@ -21,6 +21,15 @@ impl Class {
     pub const WRITES: Self = Self(16);
     /// It may return a whole collection. Every read on a collection that is not cheap has this class.
     pub const READS_COLLECTION: Self = Self(32);
+    /// A write on a collection that cannot exceed a size limit if its request is small, whatever the keys hold. For a
+    /// pop, this holds without a count. Other writes of its pipeline need not wait for its result.
+    pub const BOUNDED: Self = Self(64);
+    /// A write that stores the elements of a compressed payload.
+    pub const UNPACKS: Self = Self(Self::COPIES.0 | 128);
+    /// A write whose result may exceed what a job can store at once.
+    pub const OUTGROWS_JOBS: Self = Self(Self::COPIES.0 | 256);
+    /// It sends a message.
+    pub const PUBLISHES: Self = Self(512);
 
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
@@ -102,7 +111,7 @@ mod tests {
     fn pops_take_and_stores_copy() {
         for spec in &TABLE {
             assert!(!spec.name.contains("pop") || spec.class.has(Class::TAKES), "{}", spec.name);
-            let is_store = spec.name.ends_with("store") && spec.name != "restore";
+            let is_store = spec.name.contains("store");
             assert!(!is_store || spec.class.has(Class::COPIES), "{}", spec.name);
         }
     }

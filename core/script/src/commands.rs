@@ -15,8 +15,7 @@ use pinion_protocol::resp::{Encoder, Protocol, Request};
 use pinion_state::operation::Program;
 use pinion_state::part::{Part, reply_of};
 use pinion_state::transaction::{Abort, Session};
-use pinion_state::{Keyspace, List, ReplyError, ScanPosition, TypeFilter};
-use smallvec::SmallVec;
+use pinion_state::{Keyspace, ReplyError, ScanPosition, TypeFilter};
 
 use super::convert::REPLY_BYTES_MAX;
 use super::engine::{Called, Fiber};
@@ -237,24 +236,21 @@ impl<'a> Commands<'a> {
         called @ Called { request, protocol, .. }: Called<'_>,
         reply: &mut Vec<u8>,
     ) -> Result<(), Stop> {
-        let (resolved, items);
-        resolved = resolve(request, &self.caller.identity);
-        let (command, program) = match resolved {
-            Ok((command, ref action)) if self.needs_no_check(command) => match action {
-                Action::Write(write) => (command, Program::Command(*write)),
-                Action::Read(read) => (command, Program::Read(*read)),
-                Action::Operation(operation) => (command, Program::Operation(operation.as_operation())),
-                Action::Keyed(keyed) => {
-                    items = SmallVec::<&[u8], 8>::from_iter((0..keyed.len()).flat_map(|at| keyed.items(at)));
-                    let list = List::new(&items);
-                    let read = || Program::Read(keyed.read(list).expect("it is a write or a read"));
-                    (command, keyed.write(list).map_or_else(read, Program::Command))
-                }
-                _ => return self.call_other(session, fiber, called, resolved, reply),
-            },
+        use Action::{Keyed, Operation, Read, Write};
+        let resolved = resolve(request, &self.caller.identity);
+        let (command, action) = match &resolved {
+            Ok((command, action @ (Write(_) | Read(_) | Operation(_) | Keyed(_))))
+                if self.needs_no_check(*command) =>
+            {
+                (*command, action)
+            }
             _ => return self.call_other(session, fiber, called, resolved, reply),
         };
-        let parts = run(session, fiber, Keyspace::of_database(self.database), &program)?;
+        let keyspace = Keyspace::of_database(self.database);
+        let parts = action.with_program(
+            #[inline(always)]
+            move |program| run(session, fiber, keyspace, program),
+        )?;
         encode(command, reply_of(parts), &mut Encoder::new(reply, protocol));
         self.track(command, &request);
         Ok(())

@@ -46,7 +46,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "bitop",
-        class: Class::COPIES,
+        class: Class::OUTGROWS_JOBS,
         arity: -4,
         flags: "write denyoom",
         categories: "@write @bitmap @slow",

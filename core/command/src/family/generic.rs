@@ -291,7 +291,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "restore",
-        class: Class::CHEAP.and(Class::COPIES),
+        class: Class::CHEAP.and(Class::UNPACKS),
         arity: -4,
         flags: "write denyoom",
         categories: "@keyspace @write @slow @dangerous",
@@ -305,7 +305,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "restore-asking",
-        class: Class::CHEAP,
+        class: Class::CHEAP.and(Class::UNPACKS),
         arity: -4,
         flags: "write denyoom asking",
         categories: "@keyspace @write @slow @dangerous",

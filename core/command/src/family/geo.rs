@@ -29,7 +29,7 @@ const WRITE: Spec =
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "geoadd",
-        class: Class::CHEAP,
+        class: Class::CHEAP.and(Class::BOUNDED),
         arity: -5,
         since: "3.2.0",
         summary: "Adds members with coordinates to a sorted set",

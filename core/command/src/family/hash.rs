@@ -10,6 +10,7 @@ use pinion_state::{is_finite_float, is_float};
 
 use super::generic::{INVALID_CURSOR, ScanOptions, Scanned, scan_cursor};
 use crate::action::Action;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, integer, is, key};
 use crate::table::{EMPTY, Keys, Spec};
@@ -18,6 +19,7 @@ use crate::verdict::{Absent, Verdict};
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "hset",
+        class: Class::BOUNDED,
         arity: -4,
         flags: "write denyoom fast",
         categories: "@write @hash @fast",
@@ -31,6 +33,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hmset",
+        class: Class::BOUNDED,
         arity: -4,
         flags: "write denyoom fast",
         categories: "@write @hash @fast",
@@ -45,6 +48,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hsetnx",
+        class: Class::BOUNDED,
         arity: 4,
         flags: "write denyoom fast",
         categories: "@write @hash @fast",
@@ -58,6 +62,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hdel",
+        class: Class::BOUNDED,
         arity: -3,
         flags: "write fast",
         categories: "@write @hash @fast",
@@ -71,6 +76,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hincrby",
+        class: Class::BOUNDED,
         arity: 4,
         flags: "write denyoom fast",
         categories: "@write @hash @fast",
@@ -84,6 +90,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hincrbyfloat",
+        class: Class::BOUNDED,
         arity: 4,
         flags: "write denyoom fast",
         categories: "@write @hash @fast",

@@ -110,6 +110,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hsetex",
+        class: Class::BOUNDED,
         since: "8.0.0",
         summary: "Writes fields of a hash, optionally with a condition or an expiry",
         parse: hsetex,

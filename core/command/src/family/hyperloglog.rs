@@ -9,6 +9,7 @@ use pinion_state::operation::Sequence;
 use pinion_state::operation::hyperloglog::{PfAdd, PfCount, PfDebug, PfMerge, self_test};
 
 use crate::action::{Action, Local};
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, key, key_at};
 use crate::table::{EMPTY, Keys, Spec};
@@ -19,6 +20,7 @@ const SUBCOMMAND_BYTES_MAX: usize = 128;
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "pfadd",
+        class: Class::BOUNDED,
         arity: -2,
         flags: "write denyoom fast",
         categories: "@write @hyperloglog @fast",

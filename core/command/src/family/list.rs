@@ -25,6 +25,7 @@ pub(super) const MOVE_KEYS: Option<Keys> =
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "lpush",
+        class: Class::BOUNDED,
         arity: -3,
         flags: "write denyoom fast",
         categories: "@write @list @fast",
@@ -38,6 +39,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "rpush",
+        class: Class::BOUNDED,
         arity: -3,
         flags: "write denyoom fast",
         categories: "@write @list @fast",
@@ -51,6 +53,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lpushx",
+        class: Class::BOUNDED,
         arity: -3,
         flags: "write denyoom fast",
         categories: "@write @list @fast",
@@ -64,6 +67,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "rpushx",
+        class: Class::BOUNDED,
         arity: -3,
         flags: "write denyoom fast",
         categories: "@write @list @fast",
@@ -77,7 +81,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lpop",
-        class: Class::POPS,
+        class: Class::POPS.and(Class::BOUNDED),
         arity: -2,
         flags: "write fast",
         categories: "@write @list @fast",
@@ -91,7 +95,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "rpop",
-        class: Class::POPS,
+        class: Class::POPS.and(Class::BOUNDED),
         arity: -2,
         flags: "write fast",
         categories: "@write @list @fast",
@@ -122,7 +126,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lmove",
-        class: Class::TAKES.and(Class::CHEAP),
+        class: Class::TAKES.and(Class::CHEAP).and(Class::BOUNDED),
         arity: 5,
         flags: "write denyoom",
         categories: "@write @list @slow",
@@ -137,7 +141,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "rpoplpush",
-        class: Class::TAKES.and(Class::CHEAP),
+        class: Class::TAKES.and(Class::CHEAP).and(Class::BOUNDED),
         arity: 3,
         flags: "write denyoom",
         categories: "@write @list @slow",

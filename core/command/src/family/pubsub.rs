@@ -5,6 +5,7 @@ use pinion_protocol::resp::Request;
 use pinion_state::limits::KEY_BYTES_MAX;
 
 use crate::action::{Action, Local, PubSubAsk};
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, pattern};
 use crate::table::{EMPTY, Keys, Spec};
@@ -90,6 +91,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "publish",
+        class: Class::PUBLISHES,
         since: "2.0.0",
         summary: "Sends a message to the subscribers of a channel on all nodes",
         complexity: "Grows with the number of receivers and of subscribed patterns",
@@ -98,6 +100,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "spublish",
+        class: Class::PUBLISHES,
         keys: Keys::only("not_key"),
         since: "7.0.0",
         summary: "Sends a message to the subscribers of a sharded channel",

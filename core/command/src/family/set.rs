@@ -23,6 +23,7 @@ use crate::verdict::{Absent, Verdict};
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "sadd",
+        class: Class::BOUNDED,
         arity: -3,
         flags: "write denyoom fast",
         categories: "@write @set @fast",
@@ -36,6 +37,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "srem",
+        class: Class::BOUNDED,
         arity: -3,
         flags: "write fast",
         categories: "@write @set @fast",
@@ -116,7 +118,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "spop",
-        class: Class::POPS,
+        class: Class::POPS.and(Class::BOUNDED),
         arity: -2,
         flags: "write fast",
         categories: "@write @set @fast",
@@ -145,6 +147,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "smove",
+        class: Class::BOUNDED,
         arity: 4,
         flags: "write fast",
         categories: "@write @set @fast",

@@ -58,6 +58,7 @@ const STORE: Spec = Spec {
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "zadd",
+        class: Class::BOUNDED,
         arity: -4,
         since: "1.2.0",
         summary: "Assigns scores to members, and inserts those that are new",
@@ -67,6 +68,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zincrby",
+        class: Class::BOUNDED,
         arity: 4,
         keys: Keys::only("RW access update"),
         since: "1.2.0",
@@ -77,6 +79,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zrem",
+        class: Class::BOUNDED,
         arity: -3,
         keys: Keys::only("RW delete"),
         since: "1.2.0",
@@ -114,7 +117,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zpopmin",
-        class: Class::POPS,
+        class: Class::POPS.and(Class::BOUNDED),
         arity: -2,
         since: "5.0.0",
         summary: "Takes members from the low end of a sorted set",
@@ -124,7 +127,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zpopmax",
-        class: Class::POPS,
+        class: Class::POPS.and(Class::BOUNDED),
         arity: -2,
         since: "5.0.0",
         summary: "Takes members from the high end of a sorted set",

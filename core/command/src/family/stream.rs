@@ -43,6 +43,7 @@ const fn after_streams(from: i32) -> KeySpec {
 pub(super) const ROWS: &[Spec] = &[
     Spec {
         name: "xadd",
+        class: Class::BOUNDED,
         arity: -5,
         flags: "write denyoom fast",
         tips: "nondeterministic_output",
@@ -89,6 +90,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "xdel",
+        class: Class::BOUNDED,
         arity: -3,
         keys: Keys::only("RW delete"),
         summary: "Deletes entries of a stream by their ids",
@@ -128,6 +130,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "xsetid",
+        class: Class::BOUNDED,
         arity: -3,
         flags: "write denyoom fast",
         keys: Keys::only("RW update"),
@@ -161,6 +164,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "xack",
+        class: Class::BOUNDED,
         arity: -4,
         keys: Keys::only("RW update"),
         summary: "Removes entries from the pending list of a group",

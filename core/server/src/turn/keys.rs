@@ -8,12 +8,11 @@ use pinion_command::transaction::ReplyPlan;
 use pinion_command::{Action, CommandError, CommandId, KeyedKind, PubSubAsk, Restore, Verdict};
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
+use pinion_state::Command;
 use pinion_state::operation::keyspace::{Query, RestoreString, Write};
 use pinion_state::operation::{Encode, Program};
 use pinion_state::part::Part;
 use pinion_state::transaction::{Footprint, Link, Peekable, Session};
-use pinion_state::{Command, List, Read};
-use smallvec::SmallVec;
 
 use super::Core;
 use super::order::{Way, request_bytes};
@@ -28,33 +27,6 @@ impl coordinator::Program for Placeholder {
         Part::Array(0).put(&mut no_replies);
         Box::pin(std::future::ready(Ok(no_replies)))
     }
-}
-
-/// Passes what a group executes for an action to `with`.
-#[inline(always)]
-pub(super) fn with_program<R>(action: &Action<'_>, with: impl FnOnce(&Program<'_>) -> R) -> R {
-    let (items, fields): (SmallVec<&[u8], 16>, _);
-    with(&match action {
-        Action::Write(write) => Program::Command(*write),
-        Action::Read(read) => Program::Read(*read),
-        Action::Operation(operation) | Action::Records(operation) => {
-            Program::Operation(operation.as_operation())
-        }
-        Action::Keyed(keyed) => {
-            items = (0..keyed.len()).flat_map(|index| keyed.items(index)).collect();
-            let write = keyed.write(List::new(&items)).map(Program::Command);
-            write.or_else(|| keyed.read(List::new(&items)).map(Program::Read)).expect("it is one of them")
-        }
-        Action::BitField(field) => {
-            fields = field.packed();
-            match (field.key, &fields) {
-                (key, fields) if field.writes => Program::Command(Command::BitField { key, fields }),
-                (key, fields) => Program::Read(Read::BitField { key, fields }),
-            }
-        }
-        Action::Judge { key, .. } => Program::Read(Read::Type { key: *key }),
-        _ => unreachable!("it has no keys, or its payload was unpacked"),
-    })
 }
 
 impl Core {
@@ -87,7 +59,7 @@ impl Core {
             Action::Judge { verdict, .. } => self.await_verdict(conn, command, **verdict),
             _ => self.connections.take_place(conn, command),
         };
-        with_program(attempt.as_ref().unwrap_or(action), |program| match way {
+        attempt.as_ref().unwrap_or(action).with_program(|program| match way {
             Way::Leader(route, _) => self.sender().send(conn, route, program, waiter),
             Way::Replica(route, way) => self.read_anywhere(conn, (route, way), program, waiter),
             Way::Job(_, is_batched) => {

@@ -26,6 +26,7 @@ use pinion_shard::Admission;
 use super::Core;
 use super::dispatch::Resolved;
 use super::retry::{Access, access_of};
+use super::rounds::is_bounded;
 use super::transaction::is_queued;
 use crate::connection::conn::WaitReason::{self, EarlierReplies};
 use crate::connection::conn::order::{Failed, Run, may_write};
@@ -37,9 +38,8 @@ const LONG_COMMANDS: usize = 8;
 const LONG_BYTES: usize = 4 << 10;
 /// A command that may write more takes the plain path, whose write limit is higher than that of a job.
 pub(super) const BATCHED_BYTES_MAX: usize = 8 << 20;
-/// For that estimate: the bytes of a row besides its key, and the growth of a payload that is restored.
+/// For that estimate: the bytes of a row besides its key. A payload counts as one row per byte.
 const ROW_BYTES: usize = 256;
-const PAYLOAD_GROWTH: usize = 256;
 /// About the bytes that RESP adds to an argument.
 const FRAMING_BYTES: usize = 8;
 
@@ -113,13 +113,14 @@ pub(super) fn request_bytes(request: &Request<'_>) -> usize {
 /// Estimates what a request writes, as far as its arguments show that. Each row of a collection repeats its key.
 pub(super) fn written_bytes(command: CommandId, request: &Request<'_>) -> usize {
     let count = || str::from_utf8(request.get(request.len() - 1)?).ok()?.parse::<u32>().ok();
-    let rows = match command.spec().name {
-        "bitop" => return usize::MAX,
-        "restore" => return request_bytes(request) * PAYLOAD_GROWTH,
-        _ if request.len() > 2 && command.has(Class::POPS) => count().unwrap_or(1) as usize,
-        _ => request.len(),
+    let key_bytes = request.get(1).map_or(0, <[u8]>::len);
+    let rows = match request.len() {
+        _ if command.has(Class::OUTGROWS_JOBS) => return usize::MAX,
+        _ if command.has(Class::UNPACKS) => request_bytes(request),
+        3.. if command.has(Class::POPS) => count().unwrap_or(1) as usize,
+        arguments => arguments,
     };
-    request_bytes(request) + rows * (request.get(1).map_or(0, <[u8]>::len) + ROW_BYTES)
+    request_bytes(request) + rows * (key_bytes + ROW_BYTES)
 }
 
 impl Core {
@@ -165,6 +166,8 @@ impl Core {
         if self.keeps_local_order(connection)
             && connection.may_join_round()
             && !self.joins_batch(conn, action)
+            && (self.is_strict(connection)
+                || is_bounded(command, action, request, self.connections.request_bytes()))
         {
             match self.admit_to_round(action, request) {
                 Ok(way) => return Ok(way),
@@ -321,7 +324,7 @@ impl Core {
             Run::Alone
         } else if self.reads_from_replicas(connection, action) {
             Run::ReplicaReads
-        } else if connection.order.is_strict.unwrap_or(self.live.is_order_strict) {
+        } else if self.is_strict(connection) {
             Run::Alone
         } else if matches!(action, Action::Restore(restore) if restore.value().is_err()) {
             // It will read, to choose its error.
@@ -332,6 +335,11 @@ impl Core {
                 access_of(action) == Access::Writes || planted::is("read-forgets-own-write"),
             )
         }
+    }
+
+    #[inline]
+    pub(super) fn is_strict(&self, connection: &Connection) -> bool {
+        connection.order.is_strict.unwrap_or(self.live.is_order_strict)
     }
 
     #[inline]
@@ -413,8 +421,7 @@ impl Core {
     /// Whether a block of one group joins those jobs. One that publishes may have no keys, and would overtake them.
     /// One that copies elements or writes much stays out too, because a job has a lower write limit.
     fn is_batched_block(&self, conn: ConnId, block: &Transaction) -> bool {
-        let stays_out =
-            |command: CommandId| command.spec().name.ends_with("publish") || command.has(Class::COPIES);
+        let stays_out = |command: CommandId| command.has(Class::PUBLISHES) || command.has(Class::COPIES);
         let room_after = |room: usize, request: Request<'_>| {
             let command = lookup(request.name()).filter(|command| !stays_out(*command))?;
             room.checked_sub(written_bytes(command, &request))

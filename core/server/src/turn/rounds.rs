@@ -1,7 +1,8 @@
 //! Adds the writes of pipelines to the [round](pinion_cluster::exchange::round) of this core.
 //!
 //! A write in a round is in the log before its result is known. So no write follows a command that may still fail for
-//! the size of its data, and the log holds at most one costly command of a connection.
+//! the size of its data, and the log holds at most one costly command of a connection. In the relaxed mode, such a
+//! command stays out of the round, so that it can overlap with others of its name.
 //!
 //! An MSET with keys in several groups joins as one SET per key. It stays atomic without locks: a round is logged as a
 //! whole, and every read waits for the durable writes to its keys. These SETs cannot fail, because they read no rows.
@@ -18,7 +19,7 @@ use pinion_state::{Command, Expire, Key, Keyspace, SetWhen};
 use smallvec::SmallVec;
 
 use super::Core;
-use super::keys::with_program;
+
 use super::order::{BATCHED_BYTES_MAX, Way, written_bytes};
 use crate::connection::conn::Connection;
 use crate::connection::conn::order::Run;
@@ -60,18 +61,21 @@ fn fits_round(action: &Action<'_>) -> bool {
 
 /// Whether the request of a write shows that it cannot exceed a size limit.
 #[inline]
-fn is_bounded(command: CommandId, action: &Action<'_>, request: &Request<'_>, bytes: usize) -> bool {
-    let is_small = request.len() <= SMALL_ARGUMENTS && bytes <= SMALL_BYTES && !command.has(Class::COPIES);
+pub(super) fn is_bounded(
+    command: CommandId,
+    action: &Action<'_>,
+    request: &Request<'_>,
+    bytes: usize,
+) -> bool {
+    let is_small = request.len() <= SMALL_ARGUMENTS && bytes <= SMALL_BYTES;
     let has_bounded_work = match action {
-        // Without a count, a pop returns one element. So does a move between lists.
-        Action::Operation(_) if command.has(Class::POPS) => command.has(Class::CHEAP) && request.len() == 2,
         Action::Operation(_) => {
-            command.has(Class::CHEAP) && (!command.has(Class::TAKES) || command.spec().group == "list")
+            command.has(Class::BOUNDED) && (request.len() == 2 || !command.has(Class::POPS))
         }
         // Each field may rewrite another piece of the string.
         Action::BitField(_) => is_small,
         // A string may be longer than the longest reply.
-        _ => !is_take(command, action),
+        _ => !is_take(command, action) && !command.has(Class::COPIES),
     };
     has_bounded_work && (is_small || written_bytes(command, request) <= BATCHED_BYTES_MAX)
 }
@@ -81,8 +85,7 @@ impl Core {
     /// relaxed mode lets more of them overlap.
     #[inline]
     pub(super) fn keeps_local_order(&self, connection: &Connection) -> bool {
-        self.cluster.peering.is_none()
-            && (self.settings.cores == 1 || connection.order.is_strict.unwrap_or(self.live.is_order_strict))
+        self.cluster.peering.is_none() && (self.settings.cores == 1 || self.is_strict(connection))
     }
 
     /// An upper bound on the encoded arguments of the current request.
@@ -182,8 +185,7 @@ impl Core {
         let (target, keyspace) =
             (self.cluster.routes.target_at(place), Keyspace::of_database(connection.session.client.database));
         connection.wrote(target.0);
-        with_program(
-            action,
+        action.with_program(
             #[inline(always)]
             |write| self.exchange.join_round((target, keyspace), write, waiter, &mut router.flights),
         );

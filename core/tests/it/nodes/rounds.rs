@@ -190,6 +190,66 @@ fn no_write_follows_a_command_that_may_exceed_a_limit() {
     assert_eq!(pipeline(&mut cluster, client, "EXISTS first long"), [Value::Int(2)]);
 }
 
+/// T15: Redis flags the first two commands as `fast`, and their requests are short.
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn no_write_follows_a_short_command_on_large_data() {
+    let (mut cluster, client) = one_core(seed(728));
+    let (value, fields) = ("x".repeat(1 << 20), Vec::from_iter((0..140).map(|field| field.to_string())));
+    fields
+        .iter()
+        .for_each(|field| drop(pipeline(&mut cluster, client, &format!("HSET hash {field} {value}"))));
+    pipeline(&mut cluster, client, &format!("SETRANGE long {} x", 65 << 20));
+    // The DUMP payload of a set of 6,000 integers.
+    let intset =
+        [2, 6_000].into_iter().flat_map(u32::to_le_bytes).chain((0..6_000).flat_map(u16::to_le_bytes));
+    let mut payload = Vec::from_iter(
+        [11, 0x40 | (12_008 >> 8) as u8, 12_008_u16 as u8].into_iter().chain(intset).chain([10, 0]),
+    );
+    payload.extend(pinion_state::rdb::crc64(0, &payload).to_le_bytes());
+    let restore = |name: &str| {
+        let head = format!(
+            "*4\r\n${}\r\n{name}\r\n$15000\r\n{}\r\n$1\r\n0\r\n${}\r\n",
+            name.len(),
+            "k".repeat(15_000),
+            payload.len()
+        );
+        [head.as_bytes(), &payload, b"\r\n"].concat()
+    };
+    let requests = [
+        words(&format!("HEXPIRE hash 1000 FIELDS 140 {}", fields.join(" "))),
+        words("DELEX long IFDEQ 0123456789abcdef"),
+        restore("RESTORE"),
+        restore("RESTORE-ASKING"),
+    ];
+    let found = requests.map(|request| {
+        let client = cluster.connect(0, 0);
+        pipeline(&mut cluster, client, "PING");
+        cluster.send(client, &[request, words("SET after 1")].concat());
+        Vec::from_iter(replies(&mut cluster, client, 2).iter().map(|reply| match reply {
+            Value::Error(text) => text.split(' ').take(1).collect(),
+            other => format!("{other:?}"),
+        }))
+    });
+    assert_eq!(found, [["TOOLONG", "TRYAGAIN"]; 4]);
+}
+
+/// The MGET is too long for a direct read, and the cold key needs the disk.
+#[test]
+fn client_caching_applies_to_a_read_that_cannot_be_direct() {
+    for read in ["GET a", "MGET a a"] {
+        let (mut cluster, client) = one_core(seed(729));
+        let value = "x".repeat(70_000);
+        let flush = if read == "GET a" { "PINION FLUSH" } else { "PING" };
+        pipeline(&mut cluster, client, &format!("SET a {value}; SET b 1; {flush}; CLIENT TRACKING ON OPTIN"));
+        cluster.run_until(1_000, |_| false);
+        let found = pipeline(&mut cluster, client, &format!("CLIENT CACHING yes; {read}; GET b; INFO stats"));
+        assert_eq!(found[2], text("1"));
+        let Value::Bulk(Some(info)) = &found[3] else { panic!("{:?}", found[3]) };
+        assert!(String::from_utf8_lossy(info).contains("tracking_total_keys:1\r"), "{read}");
+    }
+}
+
 /// T15: each field changes another piece of the string, and each piece repeats the key.
 #[test]
 fn no_write_follows_a_bitfield_that_exceeds_a_limit() {
