@@ -1,4 +1,4 @@
-//! Model checks of the cross-group commit, chained batches, reads without locks, and hand-overs with replica moves.
+//! Model checks of the cross-group commit, chained batches, reads without locks, prepared commands, and hand-overs.
 //!
 //! This crate is internal and consists of tests. `docs/internals/testing.md` says what they assume.
 //!
@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `check` | explores a protocol with `stateright`, on one thread |
 //! | `product` | compiles private source files of the product into this crate |
-//! | `commit`, `chain`, `peek`, `hand_over` | the models, each with its properties and broken variants in `checks` |
+//! | `commit`, `chain`, `peek`, `prepared`, `hand_over` | the models, each with its properties and broken variants in `checks` |
 #![cfg(test)]
 
 mod chain;
@@ -14,6 +14,7 @@ mod check;
 mod commit;
 mod hand_over;
 mod peek;
+mod prepared;
 mod product;
 mod set;
 
