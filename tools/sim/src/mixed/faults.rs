@@ -10,8 +10,9 @@ use pinion_testkit::disk::{self, Faults, PATTERNS, Rule, SimDisk};
 use super::client::Scene;
 use crate::patient::Patient;
 
-/// A node must notice its outage within this time.
-const NOTICE_MS: u64 = 5_000;
+/// A node must notice its outage within this time. One that does not vote in the timestamp group takes longest: it closes
+/// a silent link after 2 seconds, and then waits 3 seconds for another leader.
+const NOTICE_MS: u64 = 5_500;
 /// Bytes reach another node within this time.
 const DELIVERY_MS: u64 = 5;
 /// Longer than any seed.
