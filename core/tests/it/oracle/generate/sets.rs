@@ -7,7 +7,7 @@ const MEMBERS: &[&str] = &["f", "g", "", "a\u{0}b", "a", "a\u{0}", "32768", "-32
 impl Generator {
     pub(super) fn set(&mut self) -> Request {
         let key = if self.one_in(4) { self.key() } else { self.near_key() };
-        let (name, arguments) = match self.rng.u8(0..28) {
+        let (name, mut arguments) = match self.rng.u8(0..28) {
             0..=7 => (b"sadd".to_vec(), self.set_members()),
             8..=10 => (b"srem".to_vec(), self.set_members()),
             11 => (b"smismember".to_vec(), self.set_members()),
@@ -21,6 +21,10 @@ impl Generator {
             24 | 25 => (self.of(&["sinterstore", "sunionstore", "sdiffstore"]), self.set_keys(1)),
             _ => return self.intersection_count(),
         };
+        // With three inputs, Redis may copy the first one. Its result then keeps the encoding of that copy.
+        if name == b"sdiffstore" {
+            arguments.truncate(2);
+        }
         [vec![name, key], arguments].concat()
     }
 
