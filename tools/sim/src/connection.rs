@@ -7,8 +7,8 @@ use pinion_server_testkit::ClusterClient;
 use super::patient::Patient;
 use crate::mirror::Requests;
 
-/// The longest wait for replies in milliseconds of virtual time, not counting pauses of the node. A WATCH and
-/// the read after it may each take the server's request timeout of 10 seconds, on a slow clock.
+/// The longest wait for the next reply in milliseconds of virtual time, not counting pauses of the node. A WATCH and
+/// the read after it may be answered together, and may each take the server's request timeout of 10 seconds, on a slow clock.
 pub(super) const ANSWER_MS_MAX: u64 = 25_000;
 
 /// A connection with at most one set of requests in flight, which a `T` describes.
@@ -66,12 +66,18 @@ impl<T: std::fmt::Debug> Connection<T> {
                 _ => Err(format!("unrequested reply: {replies:?} {}", self.input.escape_ascii())),
             };
         }
-        let Some(Pending { tag, since, paused_ms, .. }) = &self.pending else { return Ok(Polled::Nothing) };
-        let (line, limit_ms) = (self.line, ANSWER_MS_MAX + patient.paused_ms[self.line.node] - paused_ms);
+        let Some(Pending { tag, since, paused_ms, .. }) = &mut self.pending else {
+            return Ok(Polled::Nothing);
+        };
+        // Each command of a pipeline has its own timeout.
+        if !bytes.is_empty() {
+            (*since, *paused_ms) = (patient.cluster.now(), patient.paused_ms[self.line.node]);
+        }
+        let (line, limit_ms) = (self.line, ANSWER_MS_MAX + patient.paused_ms[self.line.node] - *paused_ms);
         if patient.cluster.now() > since.plus_millis(limit_ms) {
             let groups = patient.describe();
             return Err(format!(
-                "no reply within {limit_ms} ms to {tag:?}, sent on {line:?} at {since:?}: {groups}"
+                "no reply within {limit_ms} ms to {tag:?}, on {line:?} since {since:?}: {groups}"
             ));
         }
         Ok(Polled::Nothing)

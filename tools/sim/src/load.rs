@@ -39,6 +39,7 @@ pub fn workload_of(seed: u64) -> Option<Kind> {
         2 | 5 => Kind::Append,
         4 => Kind::Bank,
         7 => Kind::Reads,
+        8 => Kind::Pipelines,
         _ => return None,
     };
     (!broken::needs_idle_groups(seed)).then_some(kind)

@@ -12,10 +12,12 @@
 mod append;
 mod bank;
 mod graph;
+mod pipelines;
 mod queues;
 mod reads;
 
 use std::fmt;
+use std::ops::Range;
 
 use pinion_protocol::resp::reply::Value;
 
@@ -33,11 +35,13 @@ pub enum Kind {
     Bank,
     /// Counters that are read from replicas, in every read mode
     Reads,
+    /// Pipelines of appends, reads and transactions, which must take effect in the order sent
+    Pipelines,
 }
 
 impl Kind {
     /// Every workload.
-    pub const ALL: [Self; 4] = [Self::Queues, Self::Append, Self::Bank, Self::Reads];
+    pub const ALL: [Self; 5] = [Self::Queues, Self::Append, Self::Bank, Self::Reads, Self::Pipelines];
 }
 
 /// Requests that a client sends together.
@@ -66,7 +70,12 @@ trait Model: Send {
     /// The next read of the final state, until all of it has been read.
     fn audit(&mut self, now: u64) -> Option<Call>;
 
-    /// Records the outcome of a call. `reply` is the last reply, unless the call failed.
+    /// The operations of a call that end independently: the id of each, and the positions of its replies.
+    fn parts(&self, id: usize, replies: usize) -> Vec<(usize, Range<usize>)> {
+        vec![(id, 0..replies)]
+    }
+
+    /// Records the outcome of a call, or of one of its parts. `reply` is the last reply, unless the call failed.
     fn resume(&mut self, id: usize, status: Status, reply: Option<&Value>, now: u64) -> Resumed;
 
     /// Checks the history, and counts the situations that it covers.
@@ -83,9 +92,10 @@ impl Workload {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x776f_726b);
         let model: Box<dyn Model> = match kind {
             Kind::Queues => Box::new(queues::Queues::default()),
-            Kind::Append => Box::new(append::Append::new(&mut rng)),
+            Kind::Append => Box::new(append::Append::new("append", &mut rng)),
             Kind::Bank => Box::new(bank::Bank::new(&mut rng)),
             Kind::Reads => Box::new(reads::Reads::new(&mut rng)),
+            Kind::Pipelines => Box::new(pipelines::Pipelines::new(&mut rng)),
         };
         Self { kind, model, rng, now: 0, counts: Counts::default() }
     }
@@ -111,10 +121,15 @@ impl Workload {
         let (now, kind) = (self.advance(now), self.kind);
         let explain = |what| format!("{kind:?}: {what}: call {id} was answered with {replies:?}");
         let status = Status::of(replies, now).map_err(explain)?;
-        let reply = replies.last().filter(|_| status.ended().is_some());
-        self.counts.add("done", u64::from(reply.is_some()));
+        self.counts.add("done", u64::from(status.ended().is_some()));
         self.counts.add("refused", u64::from(status == Status::Refused));
-        let next = self.model.resume(id, status, reply, now).map_err(explain)?;
+        let mut next = None;
+        for (id, positions) in self.model.parts(id, replies.len()) {
+            let replies = &replies[positions];
+            let status = Status::of(replies, now).map_err(explain)?;
+            let reply = replies.last().filter(|_| status.ended().is_some());
+            next = self.model.resume(id, status, reply, now).map_err(explain)?;
+        }
         Ok(next.inspect(|_| self.counts.add("calls", 1)))
     }
 

@@ -3,7 +3,7 @@
 //!
 //! Clients write, read and increment shared keys. At the end, the history of each key must be
 //! linearizable ([`linear`]), and every node must return its last value. Further clients run the
-//! queue and transaction [`workloads`]. Ranges are split and merged throughout.
+//! queue, transaction and pipeline [`workloads`]. Ranges are split and merged throughout.
 //!
 //! Half of the shared keys are hash fields. The workloads use lists, sets, sorted sets and streams.
 #![expect(clippy::disallowed_methods, reason = "breaks processes in real time")]

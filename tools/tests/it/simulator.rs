@@ -190,6 +190,22 @@ fn appends_are_strictly_serializable_under_faults() {
     assert_covers(Kind::Append, &[("done", 200), ("multi_key_writes", 50)]);
 }
 
+/// T15
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn pipelines_keep_their_order_in_a_cluster_under_faults() {
+    assert_covers(Kind::Pipelines, &[("done", 100), ("long_pipelines", 30), ("multi_key_writes", 50)]);
+}
+
+/// T15
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn reordered_pipelines_are_caught() {
+    assert_workload_catches(Kind::Pipelines, "order-ignored", &["order: was sent before"]);
+    assert_workload_catches(Kind::Pipelines, "failed-write-ignored", &["order: was sent", "after a refusal"]);
+}
+
 /// T10, T11: every acknowledged transfer is applied exactly once, and as a whole.
 #[test]
 fn transfers_are_strictly_serializable_under_faults() {

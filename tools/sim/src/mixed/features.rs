@@ -107,7 +107,8 @@ impl Feature {
             _ => 1,
         };
         if self == Self::SharedKeys {
-            let kind = Kind::ALL[world.draw(..Kind::ALL.len() as u64) as usize];
+            // The feature `Order` checks pipelines.
+            let kind = [Kind::Queues, Kind::Append, Kind::Bank, Kind::Reads][world.draw(..4) as usize];
             let workload = Workload::new(kind, world.draw(..));
             world.scene().models.workload = Some(workload);
         }

@@ -8,7 +8,7 @@ mod history;
 
 use pinion_protocol::resp::reply::Value;
 
-use self::history::{ListOperation, Transaction};
+use self::history::{ListOperation, Order, Transaction};
 use super::{Call, Model, Resumed, Span, Status, multi, requests, script, step_replies};
 use crate::Counts;
 
@@ -42,6 +42,8 @@ enum Form {
 }
 
 pub(super) struct Append {
+    /// The names of its keys begin with this.
+    prefix: &'static str,
     keys: Vec<Key>,
     active: [usize; ACTIVE_KEYS],
     /// The index of the hot key in `active`.
@@ -52,13 +54,10 @@ pub(super) struct Append {
     audited: usize,
 }
 
-fn name_of(key: usize) -> String {
-    format!("append:{key}")
-}
-
 impl Append {
-    pub fn new(rng: &mut fastrand::Rng) -> Self {
+    pub fn new(prefix: &'static str, rng: &mut fastrand::Rng) -> Self {
         let mut workload = Self {
+            prefix,
             keys: Vec::new(),
             active: [0; ACTIVE_KEYS],
             hot: rng.usize(..ACTIVE_KEYS),
@@ -68,6 +67,15 @@ impl Append {
         };
         (0..ACTIVE_KEYS).for_each(|position| workload.replace_key(position, true));
         workload
+    }
+
+    /// Notes that a transaction is sent on one connection with the one before it, without waiting for its reply.
+    pub fn follow_previous(&mut self, id: usize, reads_leaders: bool) {
+        self.transactions[id].order = if reads_leaders { Order::Strict } else { Order::ReadsPerKey };
+    }
+
+    fn name_of(&self, key: usize) -> String {
+        format!("{}:{key}", self.prefix)
     }
 
     fn replace_key(&mut self, position: usize, takes_appends: bool) {
@@ -100,9 +108,9 @@ impl Append {
     /// The key of a step, and the element of an append.
     fn arguments_of(&self, step: &ListOperation) -> String {
         match *step {
-            ListOperation::Read { key, .. } => name_of(key),
+            ListOperation::Read { key, .. } => self.name_of(key),
             ListOperation::Append { key, element, .. } => {
-                format!("{} {element:0width$}", name_of(key), width = self.keys[key].element_bytes)
+                format!("{} {element:0width$}", self.name_of(key), width = self.keys[key].element_bytes)
             }
         }
     }
@@ -117,6 +125,38 @@ impl Append {
         }
     }
 
+    /// Begins a random operation. A plain one is a single command.
+    pub fn draw_call(&mut self, rng: &mut fastrand::Rng, is_plain: bool, now: u64) -> Call {
+        let count = rng.usize(2..=4);
+        let block = if rng.u8(..4) == 0 { Form::Script } else { Form::Multi };
+        let (form, steps) = match rng.u8(..if is_plain { 14 } else { 32 }) {
+            0..6 => (Form::Plain, vec![self.draw_step(rng, true)]),
+            6..10 => (Form::Plain, vec![self.draw_step(rng, false)]),
+            10..13 => {
+                (Form::Mget, (0..count).map(|_| ListOperation::read(self.draw_key(rng, STRINGS))).collect())
+            }
+            13 => {
+                let first = rng.usize(..STRINGS);
+                let create = |offset| {
+                    self.replace_key((first + offset) % STRINGS, false);
+                    self.append_to(self.keys.len() - 1)
+                };
+                (Form::Mset, (0..count).map(create).collect())
+            }
+            14..17 => (block, (0..count).map(|_| self.draw_step(rng, false)).collect()),
+            // Two of these can form a write skew.
+            17..23 => (block, vec![self.draw_step(rng, false), self.draw_step(rng, true)]),
+            _ => {
+                let step = |_| {
+                    let appends = rng.u8(..3) > 0;
+                    self.draw_step(rng, appends)
+                };
+                (block, (0..count).map(step).collect())
+            }
+        };
+        self.call(form, steps, now)
+    }
+
     fn call(&mut self, form: Form, steps: Vec<ListOperation>, now: u64) -> Call {
         let commands = steps.iter().map(|step| self.command_of(step));
         let arguments = || steps.iter().map(|step| self.arguments_of(step)).collect::<Vec<_>>().join(" ");
@@ -127,7 +167,7 @@ impl Append {
             Form::Mset => requests([format!("MSET {}", arguments())]),
             Form::Multi | Form::Audit => multi(commands),
         };
-        self.transactions.push(Transaction { form, span: Span::new(now), steps });
+        self.transactions.push(Transaction { form, span: Span::new(now), steps, order: Order::First });
         Call { id: self.transactions.len() - 1, requests }
     }
 }
@@ -158,34 +198,7 @@ impl Key {
 
 impl Model for Append {
     fn begin(&mut self, rng: &mut fastrand::Rng, now: u64) -> Call {
-        let count = rng.usize(2..=4);
-        let block = if rng.u8(..4) == 0 { Form::Script } else { Form::Multi };
-        let (form, steps) = match rng.u8(..32) {
-            0..6 => (Form::Plain, vec![self.draw_step(rng, true)]),
-            6..10 => (Form::Plain, vec![self.draw_step(rng, false)]),
-            10..13 => {
-                (Form::Mget, (0..count).map(|_| ListOperation::read(self.draw_key(rng, STRINGS))).collect())
-            }
-            13 => {
-                let first = rng.usize(..STRINGS);
-                let create = |offset| {
-                    self.replace_key((first + offset) % STRINGS, false);
-                    self.append_to(self.keys.len() - 1)
-                };
-                (Form::Mset, (0..count).map(create).collect())
-            }
-            14..17 => (block, (0..count).map(|_| self.draw_step(rng, false)).collect()),
-            // Two of these can form a write skew.
-            17..23 => (block, vec![self.draw_step(rng, false), self.draw_step(rng, true)]),
-            _ => {
-                let step = |_| {
-                    let appends = rng.u8(..3) > 0;
-                    self.draw_step(rng, appends)
-                };
-                (block, (0..count).map(step).collect())
-            }
-        };
-        self.call(form, steps, now)
+        self.draw_call(rng, false, now)
     }
 
     fn audit(&mut self, now: u64) -> Option<Call> {
@@ -195,7 +208,7 @@ impl Model for Append {
     }
 
     fn resume(&mut self, id: usize, status: Status, reply: Option<&Value>, _: u64) -> Resumed {
-        let Transaction { form, span, steps } = &mut self.transactions[id];
+        let Transaction { form, span, steps, .. } = &mut self.transactions[id];
         span.status = status;
         let Some(reply) = reply else { return Ok(None) };
         if *form == Form::Mset {

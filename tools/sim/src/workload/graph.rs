@@ -8,6 +8,7 @@
 //! | ww | wrote a version | wrote a later one |
 //! | wr | wrote a version | read it |
 //! | rw | read a version | wrote a later one |
+//! | order | was sent earlier in a pipeline | was sent later |
 //! | real time | was answered | began afterwards |
 //!
 //! Real-time edges pass through a chain of extra nodes, one per answer, which keeps the graph linear in size.
@@ -31,6 +32,8 @@ pub(super) struct Transaction {
     pub span: Span,
     /// Keys and their accesses, in program order.
     pub accesses: Vec<(usize, Access)>,
+    /// The transactions of its pipeline that must take effect before it.
+    pub follows: Vec<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -38,6 +41,7 @@ enum Edge {
     WriteWrite(usize),
     WriteRead(usize),
     ReadWrite(usize),
+    Order,
     RealTime,
 }
 
@@ -61,6 +65,7 @@ pub(super) fn check(transactions: &[Transaction], describe: impl Fn(usize) -> St
     };
     let mut graph = Graph { transactions: transactions.len(), edges: vec![Vec::new(); transactions.len()] };
     graph.add_dependencies(transactions).map_err(|(anomaly, involved)| report(anomaly, &involved))?;
+    graph.add_order(transactions);
     graph.add_real_time(transactions);
     let Some(cycle) = graph.short_cycle() else { return Ok(()) };
     let mut text = format!("dependency cycle of {} transactions:", cycle.len());
@@ -70,6 +75,7 @@ pub(super) fn check(transactions: &[Transaction], describe: impl Fn(usize) -> St
             Edge::WriteWrite(key) => write!(text, "ww: wrote key {key} before"),
             Edge::WriteRead(key) => write!(text, "wr: wrote key {key}, which was then read by"),
             Edge::ReadWrite(key) => write!(text, "rw: read key {key}, which was then written by"),
+            Edge::Order => write!(text, "order: was sent before"),
             Edge::RealTime => write!(text, "real time: ended before the start of"),
         };
     }
@@ -145,6 +151,15 @@ impl Graph {
             }
         }
         Ok(())
+    }
+
+    fn add_order(&mut self, transactions: &[Transaction]) {
+        for (index, transaction) in transactions.iter().enumerate().filter(|(_, it)| !it.accesses.is_empty())
+        {
+            for &earlier in transaction.follows.iter().filter(|&&it| !transactions[it].accesses.is_empty()) {
+                self.link(earlier, index, Edge::Order);
+            }
+        }
     }
 
     fn add_real_time(&mut self, transactions: &[Transaction]) {
@@ -226,7 +241,11 @@ mod tests {
     use crate::workload::Status;
 
     fn during(begun: u64, ended: u64, accesses: &[(usize, Access)]) -> Transaction {
-        Transaction { span: Span { begun, status: Status::Done(ended) }, accesses: accesses.to_vec() }
+        Transaction {
+            span: Span { begun, status: Status::Done(ended) },
+            accesses: accesses.to_vec(),
+            follows: Vec::new(),
+        }
     }
 
     fn check_named(transactions: &[Transaction]) -> Result<(), String> {

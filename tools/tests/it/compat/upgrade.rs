@@ -10,6 +10,7 @@ use pinion_state::members::Level;
 use pinion_tools::cluster::survey::within;
 use pinion_tools::faults::chaos::under_load;
 use pinion_tools::faults::site::{START, Site};
+use pinion_tools::faults::workloads;
 use pinion_tools::process::Running;
 
 use super::nodes::{self, Connection, WAIT_SECONDS};
@@ -146,7 +147,7 @@ fn upgrade_one_at_a_time(new: &Site, running: &mut Vec<Running>) -> usize {
         await_load(new, node);
         step += 1;
     };
-    for node in 0..NODES {
+    let mut upgrade = |node| {
         write(node);
         stop(running.remove(node), node);
         write((node + 1) % NODES);
@@ -157,6 +158,17 @@ fn upgrade_one_at_a_time(new: &Site, running: &mut Vec<Running>) -> usize {
         write(node);
         assert_user_works(new);
         println!("node {} runs the new server", node + 1);
+    };
+    upgrade(0);
+    // The first node keeps the order of pipelines while the others still run the release.
+    let rest = || {
+        (1..NODES).for_each(&mut upgrade);
+        Ok(())
+    };
+    let ((), counts) = workloads::run(new, 0..1, 1, rest).expect("the workloads find no anomaly");
+    for (kind, counts) in counts {
+        println!("{kind:?}: {counts}");
+        assert!(counts.get("done") > 100, "{kind:?} has hardly run");
     }
     step
 }

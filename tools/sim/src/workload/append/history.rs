@@ -2,7 +2,7 @@
 //!
 //! Every read of a key must be a prefix of the longest one. That read orders the appends, and so gives each
 //! access its version for the [dependency graph](graph). A transaction with an unknown outcome has committed
-//! if one of its elements was read. Otherwise it is left out.
+//! if one of its elements was read, or if a later write of its pipeline has. Otherwise it is left out.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,10 +29,38 @@ impl ListOperation {
     }
 }
 
+/// How a transaction relates to the one before it in the history.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    /// It begins a pipeline, or is sent alone.
+    First,
+    /// It continues a pipeline.
+    Strict,
+    /// The same in a replica read mode, where reads of different keys may overtake each other.
+    ReadsPerKey,
+}
+
 pub(super) struct Transaction {
     pub form: Form,
     pub span: Span,
     pub steps: Vec<ListOperation>,
+    pub order: Order,
+}
+
+impl Transaction {
+    fn writes(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, ListOperation::Append { .. }))
+    }
+
+    /// Whether it must take effect after an earlier transaction of its pipeline.
+    fn follows(&self, earlier: &Self) -> bool {
+        let has_same_key =
+            matches!((&self.steps[..], &earlier.steps[..]), ([one], [other]) if one.key() == other.key());
+        // A read is served even if the outcome of an earlier write is unknown.
+        self.writes()
+            || earlier.span.status.ended().is_some()
+                && (self.order == Order::Strict || earlier.writes() || has_same_key)
+    }
 }
 
 impl fmt::Display for Transaction {
@@ -138,7 +166,13 @@ impl<'a> History<'a> {
         let Transaction { span, ref steps, .. } = self.0[index];
         let is_acknowledged = span.status.ended().is_some();
         let was_read = |step: &ListOperation| matches!(step, ListOperation::Append { element, .. } if versions.contains_key(element));
-        let has_committed = is_acknowledged || steps.iter().any(was_read);
+        let is_known = |it: &Transaction| it.span.status.ended().is_some() || it.steps.iter().any(was_read);
+        let mut later = (index + 1..self.0.len()).take_while(|&later| self.0[later].order != Order::First);
+        let later_write = later.find(|&later| self.0[later].writes() && is_known(&self.0[later]));
+        if let (Some(later), Status::Refused) = (later_write, span.status) {
+            return self.report("write after a refusal in its pipeline".to_owned(), &[index, later]);
+        }
+        let has_committed = is_known(&self.0[index]) || later_write.is_some();
         let mut accesses = Vec::new();
         for step in steps.iter().filter(|_| has_committed) {
             let access = match *step {
@@ -166,7 +200,9 @@ impl<'a> History<'a> {
             };
             accesses.push((step.key(), access));
         }
-        Ok(graph::Transaction { span, accesses })
+        let earlier = (0..index).rev().take_while(|&earlier| self.0[earlier + 1].order != Order::First);
+        let follows = earlier.filter(|&earlier| self.0[index].follows(&self.0[earlier])).collect();
+        Ok(graph::Transaction { span, accesses, follows })
     }
 }
 
@@ -175,7 +211,8 @@ mod tests {
     use super::*;
 
     /// Checks transactions such as `1 4 x+7 y=5,6`. That one begins at time 1 and ends at time 4, appends 7
-    /// to x, and reads 5 and 6 from y. The end may be `?` or `refused`. `x+7@2` has the reply 2.
+    /// to x, and reads 5 and 6 from y. The end may be `?` or `refused`. `x+7@2` has the reply 2. A line that begins
+    /// with `>` continues a pipeline, and one with `~` does so in a replica read mode.
     fn check_lines(lines: &[&str]) -> Result<(), String> {
         let step = |word: &str| {
             let key = usize::from(word.as_bytes()[0] - b'x');
@@ -187,14 +224,24 @@ mod tests {
             }
         };
         let transaction = |line: &&str| {
-            let words: Vec<&str> = line.split(' ').collect();
+            let order = match line.as_bytes()[0] {
+                b'>' => Order::Strict,
+                b'~' => Order::ReadsPerKey,
+                _ => Order::First,
+            };
+            let words: Vec<&str> = line.trim_start_matches(['>', '~']).split(' ').collect();
             let status = match words[1] {
                 "?" => Status::Unknown,
                 "refused" => Status::Refused,
                 ended => Status::Done(ended.parse().unwrap()),
             };
             let span = Span { begun: words[0].parse().unwrap(), status };
-            Transaction { form: Form::Multi, span, steps: words[2..].iter().copied().map(step).collect() }
+            Transaction {
+                form: Form::Multi,
+                span,
+                order,
+                steps: words[2..].iter().copied().map(step).collect(),
+            }
         };
         check(&lines.iter().map(transaction).collect::<Vec<_>>())
     }
@@ -210,6 +257,11 @@ mod tests {
             &["1 ? x+1", "2 refused x+2", "3 4 x+3@1", "5 6 x=3"],
             &["1 2 y+1", "3 ? y= x+2", "4 5 x=2 y=1"],
             &["1 ? x+1 y+2", "2 3 y=", "4 5 x=1"],
+            // A fault leaves a prefix of a pipeline, and a read may pass a write in doubt.
+            &["1 ? x+1", ">1 ? y+2", "4 5 x=1 y="],
+            &["1 ? x+1", ">1 2 x=", ">1 refused y+2", "4 5 x=1 y="],
+            &["1 9 x+1", "2 9 x=1", ">2 9 y+2", "3 9 x=", ">3 9 y=2"],
+            &["1 9 x+1 y+2", "2 9 x=1", "~2 9 y="],
         ] {
             assert_eq!(check_lines(lines), Ok(()), "{lines:?}");
         }
@@ -250,6 +302,13 @@ mod tests {
             (&["1 2 x+1", "3 4 x=", "5 6 x=1"], &["cycle of 2", "real time", "rw: read key 0"]),
             (&["1 2 x=1", "3 4 x+1"], &["cycle of 2", "real time", "wr: wrote key 0"]),
             (&["1 9 x= y=2", "2 3 x+1", "4 5 y+2", "10 11 x=1"], &["cycle of 3", "real time"]),
+            // Pipelines whose writes, reads or both change places, and two that lack a prefix.
+            (&["1 9 x+1", ">1 9 y+2", "2 9 x= y=2", "10 11 x=1"], &["cycle of 3", "order"]),
+            (&["1 9 x+1 y+2", "2 9 x=1", ">2 9 y=", "10 11 y=2"], &["cycle of 3", "order"]),
+            (&["1 9 x+1", "2 9 x=1", "~2 9 x="], &["cycle of 3", "order"]),
+            (&["1 9 x+1", "~1 9 y=", "2 9 y+2", "~2 9 x=", "10 11 x=1 y=2"], &["cycle of 4", "order"]),
+            (&["1 ? x+1", ">1 ? y+2", "4 5 y=2", "6 7 x="], &["cycle of 4", "order"]),
+            (&["1 refused x+1", ">1 2 y+2"], &["write after a refusal"]),
         ] {
             let anomaly = check_lines(lines).err().unwrap_or_default();
             assert!(expected.iter().all(|part| anomaly.contains(part)), "{lines:?}: {anomaly}");

@@ -66,7 +66,11 @@ pub(super) fn check(transactions: &[Transaction]) -> Result<(), String> {
         let access = |(step, State { version, .. }): (&Step, State)| {
             (step.account, if step.change.is_some() { Access::Write(version) } else { Access::Read(version) })
         };
-        graph::Transaction { span: transaction.span, accesses: transaction.results().map(access).collect() }
+        graph::Transaction {
+            span: transaction.span,
+            accesses: transaction.results().map(access).collect(),
+            follows: Vec::new(),
+        }
     };
     let mut nodes: Vec<graph::Transaction> = transactions.iter().map(accesses).collect();
     for account in 0..ACCOUNTS {
@@ -76,6 +80,7 @@ pub(super) fn check(transactions: &[Transaction]) -> Result<(), String> {
         let node = |version| graph::Transaction {
             span: Span::new(0),
             accesses: vec![(account, Access::Write(version))],
+            follows: Vec::new(),
         };
         nodes.extend(versions.into_iter().map(node));
     }
