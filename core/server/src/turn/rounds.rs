@@ -19,7 +19,6 @@ use pinion_state::{Command, Expire, Key, Keyspace, SetWhen};
 use smallvec::SmallVec;
 
 use super::Core;
-
 use super::order::{BATCHED_BYTES_MAX, Way, written_bytes};
 use crate::connection::conn::Connection;
 use crate::connection::conn::order::Run;
