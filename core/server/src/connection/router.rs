@@ -503,7 +503,7 @@ impl ReplyRouter {
             if value_bytes > SHORT_REPLY_BYTES {
                 self.admit_write(conn, value_bytes);
             }
-        } else if !self.admits(conn, value_bytes) && !self.overflow_read(conn, place, value_bytes) {
+        } else if !self.admits_read(conn, value_bytes) && !self.overflow_read(conn, place, value_bytes) {
             self.counters.replies_refused += 1;
             if value_bytes >= LONG_BYTES {
                 self.throttle(Waiter::Conn { conn, place, command });

@@ -147,6 +147,24 @@ fn a_subscriber_gets_every_message_beside_clients_that_stop_reading() {
     }
 }
 
+/// O11: an error would take as much memory as these replies.
+#[test]
+fn short_replies_are_never_refused_beside_clients_that_stop_reading() {
+    let (mut cluster, reader) = small_server(seed(437));
+    pipeline(&mut cluster, reader, &format!("SET page {}", "p".repeat(16_000)));
+    for _ in 0..10 {
+        for _ in 0..20 {
+            let client = cluster.connect(0, 0);
+            cluster.set_reading(client, false);
+            send(&mut cluster, client, &format!("{}PING", "GET page; GETRANGE page 0 9; ".repeat(100)));
+        }
+        cluster.cut(0, 0, 3);
+        cluster.run_until(3, |_| false);
+        let replies = pipeline(&mut cluster, reader, "PINION TOKEN; GETRANGE page 0 199");
+        assert!(replies.iter().all(|reply| matches!(reply, Value::Bulk(Some(_)))), "{replies:?}");
+    }
+}
+
 /// O1: also while the unread replies of writes exceed the budget.
 #[test]
 fn messages_to_many_subscribers_that_do_not_read_stay_within_the_budget() {

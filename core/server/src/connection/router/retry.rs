@@ -36,7 +36,7 @@ impl ReplyRouter {
         match reply {
             _ if self.flights.get(flight).writes.is_some() => false,
             Reply::Bulk(value) | Reply::Nested(value) => {
-                self.conn_of(waiter).is_some_and(|conn| !self.admits(conn, value.len()))
+                self.conn_of(waiter).is_some_and(|conn| !self.admits_read(conn, value.len()))
                     && !Returned::is(reply)
                     && Displaced::of(reply).is_none()
             }

@@ -102,6 +102,12 @@ impl ReplyRouter {
             || self.overdraw(conn, bytes, LONG_BYTES)
     }
 
+    /// The same for the reply to a read. A short one needs no room, but its lack still presses other clients.
+    #[inline]
+    pub(super) fn admits_read(&mut self, conn: ConnId, bytes: usize) -> bool {
+        self.admits(conn, bytes) || bytes <= super::SHORT_REPLY_BYTES
+    }
+
     /// Whether the incomplete replies of `waiter` may grow by `bytes`.
     #[inline]
     pub(super) fn admits_part(&mut self, waiter: Waiter, bytes: usize) -> bool {
