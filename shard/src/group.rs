@@ -30,6 +30,7 @@ pub(crate) mod tests;
 mod unapplied;
 mod upkeep;
 mod vacating;
+mod validation;
 mod vouching;
 mod waiting;
 
@@ -112,6 +113,15 @@ pub struct Moment<'a> {
     pub refuse: Option<ReplyError>,
     /// No other node has anything of the groups, nor keeps the clock.
     pub is_alone: bool,
+}
+
+impl Moment<'_> {
+    /// A timestamp that the oracle has issued by now. One that is taken now could be younger than a lease, if this
+    /// turn was paused.
+    pub fn issued(&self) -> Timestamp {
+        let before = |time_ms| Timestamp(Timestamp::from_millis(time_ms).0.saturating_sub(1));
+        self.allocator.time_ms(self.mono).map_or(self.fetched.newest(), before)
+    }
 }
 
 /// How far the core's log has got with the records of one group.
@@ -480,6 +490,7 @@ impl Group {
     pub fn submit(&mut self, batch: BatchBuf, since: Mono, out: &mut dyn Replies) {
         match (batch.is_record(), self.gate.is_open) {
             (true, _) => self.submit_record(batch, since, out),
+            _ if batch.is_resolve() => self.submit_resolve(batch, since, out),
             (false, true) => self.enqueue(batch, since),
             (false, false) => self.hold_batch(batch.origin().core, batch, since),
         }
@@ -556,6 +567,7 @@ impl Group {
                     let time_ms = self.read_time(time_ms);
                     let wait = Wait {
                         placed: wait.placed.map(|place| place.not_before(published, time_ms)),
+                        validated: self.since_after_wait(read),
                         ..wait
                     };
                     return self.waiting.push(&read.whole(&mut Vec::new()), to, wait, now);
@@ -573,7 +585,7 @@ impl Group {
         self.served_time_ms = self.served_time_ms.max(time_ms);
         let published = self.machine.apply.published();
         let placed = self.pending.is_empty().then(|| self.last_place.not_before(published, time_ms));
-        let wait = Wait { batch, position, placed, at: None };
+        let wait = Wait { batch, position, placed, at: None, validated: self.since_after_wait(read) };
         self.waiting.push(&read.whole(&mut Vec::new()), to, wait, now);
         if self.waiting.lack_time() || !self.knows_enough(now, moment) {
             self.waiting.await_time(self.machine.applied().index);
@@ -601,7 +613,12 @@ impl Group {
         let (batch, published) = (BatchNumber(self.next_batch.0 - 1), self.machine.apply.published());
         let placed =
             self.pending.is_empty().then(|| self.last_place.not_before(published, self.served_time_ms));
-        self.waiting.push(read, to, Wait { batch, position: None, placed, at: Some(at) }, moment.mono);
+        self.waiting.push(
+            read,
+            to,
+            Wait { batch, position: None, placed, at: Some(at), validated: None },
+            moment.mono,
+        );
         self.publish(moment, time_ms, out);
     }
 
@@ -689,7 +706,9 @@ impl Group {
                     continue;
                 }
                 self.served = self.served.max(at);
-                let prepared = self.machine.apply.prepare(due.read);
+                let mut prepared = self.machine.apply.prepare(due.read);
+                prepared.since = due.validated;
+                validation::validate((self.id, &self.machine.apply), &prepared, time_ms, due.to, out);
                 self.machine.read(&prepared, at, time_ms, due.to, out);
             }
         }
@@ -721,6 +740,7 @@ impl Group {
             return self.tell_copies(to, out);
         }
         self.served = self.served.max(at);
+        validation::validate((self.id, &self.machine.apply), read, time_ms, to, out);
         self.machine.read(read, at, time_ms, to, out);
     }
 }

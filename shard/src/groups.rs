@@ -200,8 +200,8 @@ impl Groups {
         let has_room = |held: &usize| held + bytes <= self.env.options.proposal_bytes_max;
         let held =
             self.env.active_groups.held_bytes_max.filter(has_room).unwrap_or_else(|| self.proposal_bytes());
-        // The batches that fill the budget may be waiting for a record.
-        let full = !self.admits(held, bytes) && !batch.is_record();
+        // The batches that fill the budget may be waiting for a record or a resolve.
+        let full = !self.admits(held, bytes) && !batch.is_record() && !batch.is_resolve();
         if !full {
             self.sample_batch(at, &batch);
         }
@@ -281,6 +281,12 @@ impl Groups {
         if member.group.is_waiting() {
             self.mark(at);
         }
+    }
+
+    /// A timestamp that the oracle has issued by now.
+    #[must_use]
+    pub fn issued_timestamp(&self) -> Timestamp {
+        self.env.moment(None).issued()
     }
 
     /// Answers a read, as [`Groups::read_prepared`].

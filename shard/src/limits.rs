@@ -40,3 +40,6 @@ pub(crate) const FENCE_RETRY_MS_MAX: u64 = 8_000;
 pub(crate) const VOUCH_REFRESH_MS: u64 = 50;
 /// A vouch lists at most this many locked keys. Beyond that, all keys count as locked.
 pub(crate) const VOUCH_KEYS_MAX: usize = 1_024;
+/// The rounds that may hold intents in one group, and the bytes of their batches. A flush stores those in the manifest.
+pub(crate) const INTENTS_MAX: usize = 1_024;
+pub(crate) const INTENT_BYTES_MAX: usize = 4 << 20;

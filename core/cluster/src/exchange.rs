@@ -13,6 +13,7 @@
 //! |---|---|
 //! | `outbound` | collects one turn's requests for one destination |
 //! | `round` | collects the writes that this core logs as one step |
+//! | `prepared` | sends the writes of pipelines to several groups, as rounds of prepared commands |
 //! | `flight` | tracks requests until their replies arrive |
 //! | `message` | encodes requests and replies |
 //! | `forward` | exchanges requests with other nodes |
@@ -29,6 +30,7 @@ mod local;
 pub mod message;
 pub mod outbound;
 pub mod parking;
+pub mod prepared;
 mod responder;
 pub mod retry;
 pub mod round;
@@ -36,7 +38,7 @@ pub mod round;
 use execute::Executor;
 use flight::{Flights, Recipient};
 use forward::Forwarder;
-use message::{Item, Items};
+use message::{Changed, Item, Items};
 use outbound::{OutboundBuffer, Spare, Written};
 use parking::Parked;
 use pinion_io::planted;
@@ -47,8 +49,11 @@ use pinion_runtime::{ConnId, Outbox};
 use pinion_shard::After;
 use pinion_shard::{Freshness, Groups};
 use pinion_state::operation::Operation;
-use pinion_state::{Command, CoreId, Keyspace, NodeId, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_state::{
+    Command, CoreId, Keyspace, NodeId, Origin, Read, Replies, Reply, ReplyError, ReplyTo, Since,
+};
 use pinion_wal::GroupId;
+use prepared::Rounds;
 pub use responder::Responder;
 
 use crate::routing::Cluster;
@@ -70,6 +75,15 @@ pub trait Collector: Replies {
 
     /// The flights of this core, and its replies to other cores and nodes.
     fn in_flight(&mut self) -> (&mut Flights<Self::Recipient>, &mut Responder);
+
+    /// The rounds of this core, and its flights.
+    fn rounds(&mut self) -> (&mut Rounds<Self::Recipient>, &mut Flights<Self::Recipient>);
+
+    /// Takes back a command of a window that no group has executed. It must run after the earlier ones of its connection.
+    fn return_command(&mut self, flight: u32, index: u32, keyspace: Keyspace, operation: Operation<'_>);
+
+    /// Learns that a validated read takes effect later than it was sent. Its reply follows.
+    fn note_changed(&mut self, changed: Changed);
 
     /// The counters of this core.
     fn counters(&mut self) -> &mut Counters;
@@ -234,6 +248,34 @@ impl Exchange {
         }
     }
 
+    /// Queues the archive of a read that is not retried. It takes effect now, unless the collector [is
+    /// told](Collector::note_changed) otherwise. Returns its flight and its index there.
+    #[inline]
+    pub fn read_validated<W: Recipient>(
+        &mut self,
+        cluster: &Cluster,
+        (place, since): (u32, Since),
+        archive: &[u8],
+        recipient: W,
+        flights: &mut Flights<W>,
+    ) -> (u32, u32) {
+        let destination = self.destination(cluster, cluster.routes.at(place));
+        // No entry is applied before this core executes its own reads.
+        let since = if destination == usize::from(self.core.0) { Since::NOW } else { since };
+        let outbound_buffer = &mut self.outbound_buffers[destination];
+        let flight = *outbound_buffer.read_flight.get_or_insert_with(|| flights.start(None));
+        let joined = (flight, flights.join(flight, recipient));
+        flights.begin_screening();
+        message::put_validated_read(
+            &mut outbound_buffer.reads,
+            cluster.routes.target_at(place),
+            joined,
+            since,
+            archive,
+        );
+        joined
+    }
+
     /// Queues a read for this node's replica of a group. A retry goes to the leader.
     pub fn read_on_replica<W: Recipient>(
         &mut self,
@@ -276,6 +318,11 @@ impl Exchange {
         link.map_or(route.core.0.into(), |link| usize::from(self.cores) + link)
     }
 
+    /// The address for the replies of a flight.
+    const fn origin(&self, flight: u32) -> Origin {
+        Origin { node: self.node, core: self.core, slot: flight }
+    }
+
     /// Whether operations are queued for the groups of this core.
     pub fn has_local_requests(&self) -> bool {
         !self.outbound_buffers[usize::from(self.core.0)].is_empty()
@@ -315,7 +362,11 @@ impl<C: Collector> Context<'_, C> {
         self.resend_reads();
         self.acknowledge_replies();
         for flight in self.state.outbound_buffers.iter().flat_map(OutboundBuffer::flights) {
-            self.collector.flights().get_mut(flight).timing.mark(Stage::Parse, parsed);
+            // A resolve was parsed in an earlier turn.
+            let timing = &mut self.collector.flights().get_mut(flight).timing;
+            if timing.marks()[Stage::Parse as usize] == 0 {
+                timing.mark(Stage::Parse, parsed);
+            }
         }
         self.keep_batches();
         self.resend_batches();
@@ -343,6 +394,7 @@ impl<C: Collector> Context<'_, C> {
         for item in items {
             match item {
                 Item::Reply { flight, index, reply } => self.collector.deliver(flight, index, reply),
+                Item::Changed(changed) => self.collector.note_changed(changed),
                 Item::Timing { flight, timing } => {
                     self.collector.flights().get_mut(flight).timing.merge(&timing)
                 }

@@ -177,6 +177,20 @@ impl Cluster {
         self.routes.find(group).is_some_and(|place| self.health.is_down(place))
     }
 
+    /// Whether this node leads a group, as far as it knows.
+    pub fn is_led_here(&self, group: GroupId) -> bool {
+        self.peering
+            .as_ref()
+            .is_none_or(|it| it.leader_of(group).is_some_and(|leader| leader.led.by == Some(self.node)))
+    }
+
+    /// Whether it leads the group, or has a link to its leader.
+    #[inline]
+    pub fn reaches_leader(&self, group: GroupId) -> bool {
+        let leader = self.peering.as_ref().map(|peering| peering.leader_of(group));
+        leader.is_none_or(|leader| leader.is_some_and(|it| it.away.is_some() || it.led.by == Some(self.node)))
+    }
+
     /// Whether this node is meant to keep a replica of a data group.
     pub fn has_replica(&self, group: GroupId) -> bool {
         let Some(peering) = &self.peering else { return false };

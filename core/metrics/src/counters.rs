@@ -95,6 +95,12 @@ counters! {
     requests_retried,
     /// Requests that failed in spite of retries.
     retries_given_up,
+    /// Rounds of prepared commands.
+    rounds,
+    /// Pipelined writes that ran one by one, because their window was dropped or refused.
+    stepwise_writes,
+    /// Pipelined reads that ran again, because an earlier one had found a change.
+    repeated_reads,
     /// Retried writes that a group answered without executing them again.
     duplicate_writes,
     /// Bytes of unanswered requests that are kept for retries, now.

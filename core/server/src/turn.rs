@@ -25,6 +25,7 @@
 //! | `direct` | answers reads at once, if this core leads their groups |
 //! | `order` | chooses how any other command runs, and whether it waits |
 //! | `rounds` | adds writes to the round of this core |
+//! | `spread` | runs pipelines across cores and nodes as windows and validated reads |
 //! | `keys` | sends other commands on keys to their group, or to the coordinator |
 //! | `dispatch` | passes the remaining commands to their handlers |
 //! | `transaction` | MULTI, EXEC and WATCH |
@@ -57,6 +58,7 @@ mod rounds;
 mod script;
 mod shipping;
 mod shutdown;
+mod spread;
 mod streamed;
 mod transaction;
 mod user_lease;
@@ -442,6 +444,9 @@ impl Core {
     /// Phases 3 and 4.
     fn depart(&mut self, outbox: &mut Outbox) {
         self.exchange().append_round();
+        let Self { exchange, owner, cluster, clock, connections, coordinator, live, .. } = self;
+        exchange::Context { state: exchange, owner, cluster, clock, collector: &mut connections.router }
+            .advance_rounds(&coordinator.link, live.request_timeout_ms);
         self.run_coordinator();
         if self.connections.router.has_streamed() {
             self.request_chunks();
@@ -568,6 +573,8 @@ impl Core {
             self.exchange.next_deadline(),
             self.next_coordination(),
             self.next_rerun(),
+            router.rounds.next_deadline(),
+            router.has_due_read_windows().then_some(Mono(0)),
             self.cluster.next_deadline(),
             self.account.next_deadline(),
             self.admin.counts.next_deadline(),

@@ -40,6 +40,7 @@ mod overwriting;
 mod parallel;
 mod peeks;
 mod placement;
+mod prepared;
 mod pubsub;
 mod ranges;
 mod recovery;
@@ -65,6 +66,7 @@ mod topology;
 mod transactions;
 mod users;
 mod vacancies;
+mod validated_reads;
 
 use pinion_server_testkit::{Cluster, ClusterClient, NodeOptions};
 use pinion_state::limits::{ELECTION_TICKS, TICK_MS};

@@ -15,8 +15,10 @@
 //! | `Prepare` and `Commit` pass only while their locks hold, and are logged in that term | T9 |
 //! | a new leader lets nothing pass before it has the prepared locks | T11 |
 //!
-//! While no transaction is active, the gate is open and checks nothing.
+//! The [intents] of rounds are ordered by stamps instead. While no transaction or round is active, the gate is open
+//! and checks nothing.
 
+mod intents;
 mod keys;
 mod local;
 mod locks;
@@ -30,12 +32,15 @@ pub(super) use keys::KeySet;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use intents::{Intent, Order};
 use locks::Request;
 use pinion_io::Mono;
 use pinion_io::planted;
 use pinion_lsm::Timestamp;
 use pinion_state::transaction::{AppendedRows, LentRows, RecordState, TransactionId};
-use pinion_state::{BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_state::{
+    BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Since,
+};
 use pinion_wal::LogIndex;
 pub(crate) use spills::StepLocks;
 pub(super) use steps::displace;
@@ -66,6 +71,7 @@ pub(super) struct Gate {
     /// See [`Group::expects_retried_lock`].
     retried_until: Mono,
     claims: Vec<Claim>,
+    intents: Vec<Intent>,
     held_bytes: usize,
     /// How long a batch or read may wait, if that is longer than usual.
     held_ms_max: u64,
@@ -103,6 +109,8 @@ struct Claim {
     spills_after: Option<Timestamp>,
     /// How often it has [stepped aside](whole_groups), if it has only reads that walk the keyspace.
     walk_rounds: Option<u8>,
+    /// Set once it has had to wait for an intent.
+    order: Option<Order>,
 }
 
 enum Stage {
@@ -121,6 +129,7 @@ enum Stage {
 struct HeldRead {
     archive: Vec<u8>,
     epoch: u64,
+    since: Option<Since>,
     to: ReplyTo,
     after: After,
 }
@@ -143,6 +152,7 @@ impl Claim {
             follows_steps: false,
             spills_after: None,
             walk_rounds: None,
+            order: None,
         }
     }
 
@@ -203,11 +213,11 @@ impl Claim {
     }
 
     /// Keeps a read, and returns its size.
-    fn attach(&mut self, read: &Prepared<'_>, to: ReplyTo, after: After) -> usize {
+    fn attach(&mut self, (read, since): (&Prepared<'_>, Option<Since>), to: ReplyTo, after: After) -> usize {
         let mut archive = Vec::new();
         read.whole(&mut Vec::new()).archive(&mut archive);
         let bytes = archive.len() + size_of::<HeldRead>();
-        self.reads.push(HeldRead { archive, epoch: read.epoch, to, after });
+        self.reads.push(HeldRead { archive, epoch: read.epoch, since, to, after });
         self.bytes += bytes;
         bytes
     }
@@ -233,7 +243,7 @@ impl Gate {
     }
 
     pub const fn is_empty(&self) -> bool {
-        self.claims.is_empty()
+        self.claims.is_empty() && self.intents.is_empty()
     }
 
     /// The bytes of what waits.
@@ -243,10 +253,12 @@ impl Gate {
 
     /// When the first lease ends, or the first claim has waited too long.
     pub fn next_deadline(&self, backlog: &Backlog, wait_ms_max: u64) -> Option<Mono> {
+        let resolves = self.intents.iter().filter_map(Intent::held_since);
         let first = self
             .claims
             .iter()
             .filter_map(|claim| claim.deadline(backlog, wait_ms_max, self.held_ms_max))
+            .chain(resolves.map(|since| backlog.start_of_limit(since).plus_millis(wait_ms_max + 1)))
             .min()?;
         Some(self.next_old_lock.map_or(first, |at| at.min(first)))
     }
@@ -316,23 +328,29 @@ impl Group {
                 || earlier.is_held_from(to.core) && earlier.keys.overlaps(&claim.keys)
         };
         // Its connection has no write here, so only the claims on its own keys matter.
-        if after == After::Nothing && is_ready && !self.gate.claims.iter().any(is_behind) {
+        if after == After::Nothing
+            && is_ready
+            && !self.gate.claims.iter().any(is_behind)
+            && (!self.gate.intended_keys().any(|keys| keys.overlaps(&claim.keys))
+                || planted::is("read-passes-intent"))
+        {
             self.gate.is_open = self.gate.is_empty() && moment.mono >= self.gate.shut_until;
             return self.read_now(read, to, after, moment, time_ms, out);
         }
         let after = if self.turned_away && after != After::Nothing { After::Proposed } else { after };
+        let since = self.since_after_wait(read);
         // A walk has a claim of its own, so that it can step aside. No later write of its connection exists.
         if matches!(read.read(), Read::Scan { .. } | Read::DbSize { .. }) {
-            claim.attach(read, to, if after == After::Nothing { after } else { After::Proposed });
+            claim.attach((read, since), to, if after == After::Nothing { after } else { After::Proposed });
             return self.gate.push(Claim { walk_rounds: Some(0), ..claim });
         }
         // A read that follows a batch must stay with it. Other reads join only to keep the claims few.
         let last = self.gate.claims.iter_mut().rfind(|claim| claim.walk_rounds.is_none());
-        if let Some(last) = last.filter(|last| last.is_held_from(to.core)) {
+        if let Some(last) = last.filter(|last| last.is_held_from(to.core) && last.order.is_none()) {
             last.keys.merge(claim.keys);
-            self.gate.held_bytes += last.attach(read, to, after);
+            self.gate.held_bytes += last.attach((read, since), to, after);
         } else {
-            claim.attach(read, to, after);
+            claim.attach((read, since), to, after);
             self.gate.push(claim);
         }
     }
@@ -342,7 +360,7 @@ impl Group {
         !self.gate.is_open && {
             let keys = KeySet::of_entry(batch.as_bytes());
             let is_lock = |claim: &Claim| claim.owner.is_some() && claim.keys.overlaps(&keys);
-            !self.gate.is_restored || self.gate.claims.iter().any(is_lock)
+            !self.gate.is_restored || self.gate.claims.iter().any(is_lock) || self.gate.has_intent_on(&keys)
         }
     }
 
@@ -353,6 +371,7 @@ impl Group {
         };
         let mut locked = KeySet::Empty;
         self.gate.claims.iter().filter(is_held).for_each(|claim| locked.merge(claim.keys.clone()));
+        self.gate.intended_keys().for_each(|keys| locked.merge(keys.clone()));
         self.gate.is_restored.then_some(locked)
     }
 
@@ -378,6 +397,8 @@ impl Group {
     pub fn reset_gate(&mut self, keeps_requests: bool, error: ReplyError, out: &mut dyn Replies) {
         let is_kept = |claim: &Claim| keeps_requests && matches!(claim.stage, Stage::Held { .. });
         self.gate.refuse_where(|claim| !is_kept(claim), error, out);
+        self.gate.claims.iter_mut().for_each(|claim| claim.order = None);
+        self.gate.intents.drain(..).for_each(|mut intent| intent.refuse(error, out));
         (self.gate.is_open, self.gate.is_restored) = (self.id < FIRST_DATA_GROUP, false);
     }
 
@@ -402,6 +423,21 @@ impl Group {
         // On a full disk, no lock will end soon.
         let is_well = self.gate.is_restored && moment.refuse.is_none();
         self.gate.held_ms_max = if is_well { moment.lock_wait_ms_max } else { 0 };
+        self.end_intents(moment, out);
+        self.pass_resolves(moment.mono);
+        // A claim that goes ahead or takes its stamp may release a resolve, and that one further claims.
+        loop {
+            self.advance_each_claim(moment, time_ms, out);
+            if !self.pass_resolves(moment.mono) {
+                break;
+            }
+        }
+        let gate = &mut self.gate;
+        gate.is_open = gate.is_restored && gate.is_empty() && moment.mono >= gate.shut_until;
+        gate.recount();
+    }
+
+    fn advance_each_claim(&mut self, moment: &Moment<'_>, time_ms: u64, out: &mut dyn Replies) {
         self.gate.next_old_lock = None;
         let (mut claims, mut kept) = (std::mem::take(&mut self.gate.claims), 0);
         for at in 0..claims.len() {
@@ -412,12 +448,9 @@ impl Group {
             }
         }
         claims.truncate(kept);
-        let gate = &mut self.gate;
         // Walks that have waited aside come back at the end.
-        claims.append(&mut gate.claims);
-        gate.is_open = gate.is_restored && claims.is_empty() && moment.mono >= gate.shut_until;
-        gate.claims = claims;
-        gate.recount();
+        claims.append(&mut self.gate.claims);
+        self.gate.claims = claims;
     }
 
     fn restore_prepared(&mut self, now: Mono) {
@@ -431,6 +464,7 @@ impl Group {
             Some(Claim { locked_at: now, spills_after, ..Claim::new(keys, false, Some(*id), stage) })
         });
         self.gate.claims.splice(..0, prepared.filter(|_| !planted::is("prepared-locks-forgotten")));
+        self.restore_intents(now);
         self.gate.is_restored = true;
     }
 
@@ -443,18 +477,14 @@ impl Group {
         time_ms: u64,
         out: &mut dyn Replies,
     ) -> bool {
-        let passes = |lock: &Claim| {
-            let time_ms = self.latest_time_ms(time_ms);
-            lock.admits_lock(claim, time_ms)
-                || lock.admits_read(time_ms) && self.would_serve_at_once(claim, moment)
-        };
-        let blocks = |other: &Claim| {
-            let is_held_write = || matches!(other.stage, Stage::Held { batch: Some(_), .. });
-            matches!(claim.stage, Stage::Held { origin, .. }
-                if other.is_held_from(origin) || is_held_write() && other.keys.overlaps(&claim.keys))
-                || other.conflicts(claim) && !passes(other)
-        };
-        let is_free = claim.since().is_some() && self.gate.is_restored && !earlier.iter().any(blocks);
+        let meets_round = matches!(claim.stage, Stage::Held { .. })
+            && !self.gate.intents.is_empty()
+            && (claim.order.is_some()
+                || self.gate.has_intent_on(&claim.keys)
+                || earlier.iter().any(|other| other.is_stamped_write() && other.keys.overlaps(&claim.keys)));
+        let is_free = claim.since().is_some()
+            && self.gate.is_restored
+            && self.is_next(claim, earlier, meets_round, moment, time_ms);
         let stays = match claim.stage {
             Stage::Granted { until, .. } => return moment.mono < until,
             Stage::Logged { batch, index } => {
@@ -480,13 +510,63 @@ impl Group {
                 || self.make_way(claim, earlier, times, out)
                 || self.end_long_wait(claim, earlier, times, out));
         };
-        for HeldRead { archive, epoch, to, after } in std::mem::take(&mut claim.reads) {
+        for HeldRead { archive, epoch, since, to, after } in std::mem::take(&mut claim.reads) {
             let mut read = self.machine.apply.prepare(Read::open(&archive).expect("it was archived here"));
-            read.expect_epoch(epoch);
-            self.read_now(&read, to, after, moment, time_ms, out);
+            (read.epoch, read.since) = (epoch, since);
+            let follows_round = meets_round && after == After::Nothing && !planted::is("read-passes-intent");
+            self.read_now(
+                &read,
+                to,
+                if follows_round { After::Proposed } else { after },
+                moment,
+                time_ms,
+                out,
+            );
         }
         // A read that still waits may be judged by the time of a batch before it.
         stays && (claim.owner.is_some() || !claim.is_shared || !self.waiting.is_empty())
+    }
+
+    /// Whether a waiting claim may go ahead. One that waits only for rounds takes a stamp.
+    fn is_next(
+        &self,
+        claim: &mut Claim,
+        earlier: &[Claim],
+        meets_round: bool,
+        moment: &Moment<'_>,
+        time_ms: u64,
+    ) -> bool {
+        let passes = |lock: &Claim| {
+            let time_ms = self.latest_time_ms(time_ms);
+            lock.admits_lock(claim, time_ms)
+                || lock.admits_read(time_ms) && !meets_round && self.would_serve_at_once(claim, moment)
+        };
+        let blocks = |other: &&Claim| {
+            let is_held_write = || matches!(other.stage, Stage::Held { batch: Some(_), .. });
+            matches!(claim.stage, Stage::Held { origin, .. }
+                if other.is_held_from(origin)
+                    || is_held_write() && other.keys.overlaps(&claim.keys)
+                    || !claim.is_shared && other.is_ordered_on(&claim.keys))
+                || other.conflicts(claim) && !passes(other)
+        };
+        let mut blockers = earlier.iter().filter(blocks).peekable();
+        let is_first = blockers.peek().is_none();
+        if self.gate.intents.is_empty() {
+            return is_first;
+        }
+        if claim.owner.is_some() {
+            return is_first && (!self.gate.has_intent_on(&claim.keys) || planted::is("lock-passes-intent"));
+        }
+        if is_first && !self.gate.awaits_resolve(claim) {
+            return true;
+        }
+        let is_stamped = |other: &Claim| matches!(other.order, Some(Order::Stamped(_)));
+        let may_take =
+            blockers.try_fold(true, |may_take, other| other.order.map(|_| may_take && is_stamped(other)));
+        let may_take = may_take.filter(|_| !earlier.iter().any(|other| other.conflicts(claim)));
+        may_take.is_some_and(|may_take| self.stamp_claim(claim, may_take, moment))
+            && is_first
+            && !self.gate.awaits_resolve(claim)
     }
 
     /// Refuses a claim that has waited too long. Returns whether it has.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
-use pinion_state::{RangeId, Replies, ReplyError, Stamp};
+use pinion_state::{RangeId, Replies, Reply, ReplyError, Stamp};
 use pinion_wal::LogIndex;
 
 use super::waiting::{BatchLocation, BatchNumber, Point};
@@ -70,6 +70,9 @@ impl Group {
         for pending in self.pending.iter_mut().take(batches) {
             let range_version = pending.batch.epoch();
             pending.batch.stamp_at(level, &Stamp { base: next, time_ms, range, range_version });
+            if pending.batch.is_record() {
+                self.gate.note_stamp(pending.number, next, moment.mono);
+            }
             let count = u64::from(pending.batch.count());
             let last = Point { index, at: Timestamp(next.0 + count - 1), time_ms };
             self.last_place = BatchLocation::Entry { base: next, last };
@@ -170,12 +173,20 @@ impl Group {
         self.proposed.iter_mut().filter(|it| it.index > submitted).for_each(|it| it.give_up(&self.node, out));
     }
 
-    /// Refuses batches that came before `limit`.
-    pub fn refuse_pending(&mut self, limit: Mono, error: ReplyError, out: &mut dyn Replies) {
+    /// Refuses batches that came before `limit`. A resolve takes all later batches and the waiting reads with it,
+    /// because the gate has let them pass after it.
+    pub fn refuse_pending(&mut self, mut limit: Mono, error: ReplyError, out: &mut dyn Replies) {
         while self.pending.front().is_some_and(|pending| pending.since < limit) {
             let Some(Pending { number, batch, .. }) = self.pending.pop_front() else { return };
             self.pending_bytes -= batch.as_bytes().len();
             refuse(&batch, error, out);
+            if batch.is_resolve() {
+                limit = Mono(u64::MAX);
+                self.gate.take_back_resolves(number);
+                while let Some(to) = self.waiting.next_overdue(limit) {
+                    out.reply(to, Reply::Error(ReplyError::TryAgain));
+                }
+            }
             let published = self.machine.apply.published();
             self.last_place = self.last_place.refused_after().not_before(published, self.served_time_ms);
             self.waiting.place(number, self.last_place);

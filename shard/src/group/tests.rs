@@ -129,7 +129,7 @@ fn no_read_looks_below_the_safe_point() {
         group.waiting.push(
             &read,
             to,
-            Wait { batch: BatchNumber(number), position: None, at: None, placed },
+            Wait { batch: BatchNumber(number), position: None, at: None, validated: None, placed },
             Mono(0),
         );
     }

@@ -5,7 +5,6 @@
 //! any unlocked key would have seen at that moment.
 
 use pinion_io::Mono;
-use pinion_lsm::Timestamp;
 use pinion_state::ReplicaId;
 use pinion_state::limits::REPLICA_WAIT_MS;
 
@@ -69,9 +68,6 @@ impl Group {
             }
             let (at, tenure) = (self.machine.apply.published(), &self.machine.apply.state().tenure);
             let (epoch, is_fenced) = (tenure.epoch, tenure.fence.is_some());
-            // A timestamp that is taken now could be younger than the lease, if this turn was paused.
-            let before = |time_ms| Timestamp(Timestamp::from_millis(time_ms).0.saturating_sub(1));
-            let issued = moment.allocator.time_ms(now).map_or(moment.fetched.newest(), before);
             let vouch = Vouch {
                 group: self.id,
                 from: self.node.replica(),
@@ -80,7 +76,7 @@ impl Group {
                 at,
                 time_ms: past_lag_ms.unwrap_or_else(|| self.read_time(time_ms)),
                 epoch,
-                issued: issued.max(at),
+                issued: moment.issued().max(at),
                 locked: locked.positions().filter(|all| all.len() <= VOUCH_KEYS_MAX && !is_fenced),
             };
             self.raise_served(at);

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use pinion_io::Mono;
 use pinion_lsm::Timestamp;
-use pinion_state::{CoreId, Read, ReplyTo};
+use pinion_state::{CoreId, Read, ReplyTo, Since};
 use pinion_wal::LogIndex;
 use rustc_hash::FxHashMap;
 
@@ -99,6 +99,7 @@ pub(crate) struct Due<'a> {
     pub point: Option<Point>,
     /// The snapshot that the reader chose, which takes precedence over `point`.
     pub at: Option<Timestamp>,
+    pub validated: Option<Since>,
 }
 
 /// What a read waits for.
@@ -112,6 +113,8 @@ pub(crate) struct Wait {
     pub placed: Option<BatchLocation>,
     /// The snapshot that the reader chose, if it did.
     pub at: Option<Timestamp>,
+    /// What the read is [validated](super::validation) against, if it is.
+    pub validated: Option<Since>,
 }
 
 #[derive(Debug)]
@@ -120,6 +123,7 @@ struct Waiting {
     position: Option<u32>,
     placed: Option<BatchLocation>,
     at: Option<Timestamp>,
+    validated: Option<Since>,
     to: ReplyTo,
     since: Mono,
     end: usize,
@@ -156,7 +160,7 @@ impl WaitingReads {
 
     /// Adds a read that waits for `batch`, to be read at `position` of it.
     pub fn push(&mut self, read: &Read<'_>, to: ReplyTo, wait: Wait, since: Mono) {
-        let Wait { batch, position, placed, at } = wait;
+        let Wait { batch, position, placed, at, validated } = wait;
         assert!(self.queue.back().is_none_or(|last| last.batch <= batch), "reads wait in order");
         if placed.is_some() {
             assert_eq!(self.placed, self.queue.len(), "batches are placed in order");
@@ -168,7 +172,17 @@ impl WaitingReads {
         }
         read.archive(&mut self.archives);
         let end = self.archives.len();
-        self.queue.push_back(Waiting { batch, position, placed, at, to, since, end, lacks_time: false });
+        self.queue.push_back(Waiting {
+            batch,
+            position,
+            placed,
+            at,
+            validated,
+            to,
+            since,
+            end,
+            lacks_time: false,
+        });
     }
 
     /// What a read from `core` must wait for, so that it sees no less than the waiting reads of its keys will.
@@ -176,7 +190,7 @@ impl WaitingReads {
     #[inline]
     pub fn ahead_of(&self, read: &Read<'_>, core: CoreId) -> Option<Wait> {
         let last = self.queue.back().filter(|_| self.shares_key(read, core))?;
-        Some(Wait { batch: last.batch, position: None, placed: last.placed, at: None })
+        Some(Wait { batch: last.batch, position: None, placed: last.placed, at: None, validated: None })
     }
 
     #[inline(never)]
@@ -257,7 +271,13 @@ impl WaitingReads {
         let archive = &self.archives[start..first.end];
         let read = Read::open(archive).expect("it was archived here");
         // No batch has been stamped after its point, so the published state and the current time are right.
-        Due { read, to: first.to, point: point.filter(|_| !first.lacks_time), at: first.at }
+        Due {
+            read,
+            to: first.to,
+            point: point.filter(|_| !first.lacks_time),
+            at: first.at,
+            validated: first.validated,
+        }
     }
 
     /// Gives memory back when nothing waits. Called once a turn.
@@ -303,7 +323,7 @@ mod tests {
     ) {
         let name = [index; 3];
         let read = Read::Get { key: Key::new(&name) };
-        let wait = Wait { batch: BatchNumber(batch), position, placed, at: None };
+        let wait = Wait { batch: BatchNumber(batch), position, placed, at: None, validated: None };
         reads.push(&read, to(index.into()), wait, Mono(u64::from(index)));
     }
 

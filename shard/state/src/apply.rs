@@ -26,10 +26,12 @@ mod prefetch;
 pub(crate) mod read;
 mod reorder_buffer;
 mod reply_cache;
+mod rounds;
 mod store;
 mod streamed;
 #[cfg(test)]
 mod tests;
+mod unchanged;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

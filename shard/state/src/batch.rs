@@ -16,13 +16,14 @@ use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Encode, Operation};
 use crate::command::{Command, Control};
 use crate::encoding::header::{
-    BatchError, HEADER_BYTES, Header, Kind, Origin, SCHEMA_ID, Stamp, core, count, exec_level, get,
-    keyspace_kind, kind, node, put, slot,
+    BatchError, HEADER_BYTES, Header, Kind, Origin, SCHEMA_ID, Stamp, core, count, decision, exec_level, get,
+    keyspace_kind, kind, node, put, renew_crc, role, slot,
 };
 use crate::encoding::key::{Keyspace, RECORD_KEYSPACE, REDIS_KEYSPACE, SYSTEM_KEYSPACE};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::membership::members::Level;
-use crate::{CoreId, Identity, Malformed, NodeId};
+use crate::replicated::rounds::Vote;
+use crate::{CoreId, Identity, Malformed, NodeId, Role};
 
 pub(crate) mod displaced;
 #[cfg(test)]
@@ -67,6 +68,30 @@ impl BatchBuf {
         identity.write(&mut self.bytes);
     }
 
+    /// Changes where the replies go.
+    pub fn redirect(&mut self, origin: Origin) {
+        origin.write(&mut self.bytes);
+    }
+
+    /// Writes the decision of its round into the header.
+    pub(crate) fn decide(&mut self, vote: Vote) {
+        put!(self.bytes, decision, vote.to_bits());
+        renew_crc(&mut self.bytes);
+    }
+
+    /// Whether it resolves a [round](crate::transaction::round).
+    #[inline]
+    #[must_use]
+    pub fn is_resolve(&self) -> bool {
+        get!(self.bytes, role) == Role::Round as u8
+    }
+
+    /// The decision of that round.
+    #[must_use]
+    pub fn decision(&self) -> Vote {
+        Vote::from_bits(get!(self.bytes, decision))
+    }
+
     /// A copy in which a DEL without keys replaces each command that `is_answered` selects. A group does not
     /// repeat the replies of those when it answers the copy as a duplicate.
     #[must_use]
@@ -83,7 +108,13 @@ impl BatchBuf {
             }
         }
         // A command may be shorter than its replacement.
-        if builder.len() <= BATCH_BYTES_MAX { builder.finish(kind, origin) } else { self.clone() }
+        if builder.len() > BATCH_BYTES_MAX {
+            return self.clone();
+        }
+        let mut copy = builder.finish(kind, origin);
+        Identity::read(&self.bytes).into_iter().for_each(|identity| copy.identify(&identity));
+        copy.decide(self.decision());
+        copy
     }
 
     /// How many commands there are.
@@ -227,9 +258,15 @@ impl BatchBuilder {
     /// # Panics
     /// Unless the builder [takes operations](BatchBuilder::takes_operations).
     pub fn push_operation(&mut self, operation: Operation<'_>) -> u32 {
+        self.push_with(|bytes| bytes.extend_from_slice(operation.bytes()))
+    }
+
+    /// Like [`BatchBuilder::push_operation`], for the operation that `encode` appends.
+    #[inline]
+    pub fn push_with(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u32 {
         assert!(self.takes_operations(), "the batch holds commands that are not wrapped as operations");
         self.holds_operations = true;
-        self.framed(|bytes| bytes.extend_from_slice(operation.bytes()))
+        self.framed(encode)
     }
 
     /// The kind of a client's batch with this content.
@@ -287,7 +324,7 @@ impl BatchBuilder {
             },
             count: self.count,
             stamp: Stamp { range_version: self.epoch, ..Stamp::default() },
-            trace_id: 0,
+            decision: 0,
             origin,
             deadline_ms: 0,
             client_id: 0,

@@ -74,6 +74,6 @@ pub use membership::{members, placement};
 pub use now::Now;
 pub use replicated::{Owned, State, StateError};
 pub use reply::{
-    Change, Class as EventClass, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo,
+    Change, Class as EventClass, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo, Since,
 };
 pub use slot::{SLOT_COUNT, Slot, crc16};

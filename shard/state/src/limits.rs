@@ -393,6 +393,8 @@ pub(crate) const FORGET_MS: u64 = 100;
 pub(crate) const RECOVERY_LOOK_MS: u64 = 100;
 /// A secondary asks the primary after this many milliseconds, and then at this interval.
 pub(crate) const PREPARED_TIMEOUT_MS: u64 = 200;
+/// The same for the part of a round. Its recovery logs a question in every group.
+pub(crate) const ROUND_TIMEOUT_MS: u64 = 500;
 /// A primary keeps a decision for a silent coordinator for this many milliseconds.
 pub(crate) const DECISION_KEPT_MS: u64 = 60_000;
 

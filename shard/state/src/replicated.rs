@@ -7,6 +7,7 @@ mod databases;
 mod marks;
 mod pins;
 pub(crate) mod records;
+pub(crate) mod rounds;
 pub(crate) mod sessions;
 mod tenure;
 
@@ -62,7 +63,9 @@ const CATALOG: u16 = 1024;
 const REPLIES: u16 = 2048;
 /// Added to the version when the accounts follow the catalog.
 const ACCOUNTS: u16 = 4096;
-const VERSION_MAX: u16 = VERSION + (2 * ACCOUNTS - 1);
+/// Added to the version when the bar for rounds follows the accounts.
+const BARRED: u16 = 8192;
+const VERSION_MAX: u16 = VERSION + (2 * BARRED - 1);
 
 /// The replicated state of a group besides its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,6 +97,8 @@ pub struct State {
     /// At a flush point: which replies the tables lack. Replicas may differ in it.
     pub(crate) replies: Bytes,
     pub transactions: Records,
+    /// The group refuses the rounds that started below this timestamp.
+    pub(crate) barred: Timestamp,
     pub(crate) sessions: Sessions,
     pub databases: DatabaseMap,
     pub tenure: Tenure,
@@ -301,6 +306,7 @@ impl State {
             + more(self.tenure != Tenure::default(), TENURE)
             + more(self.catalog.is_some(), CATALOG)
             + more(self.accounts.is_some(), ACCOUNTS)
+            + more(self.barred > Timestamp::ZERO, BARRED)
             + more(!self.replies.is_empty(), REPLIES)
             + more(!self.databases.is_identity(), SWAPPED)
             + more(self.is_founded && self.owned.is_empty(), EMPTIED)
@@ -357,6 +363,9 @@ impl State {
         }
         if let Some(accounts) = &self.accounts {
             put_json(&mut out, &**accounts);
+        }
+        if self.barred > Timestamp::ZERO {
+            out.extend_from_slice(&self.barred.0.to_le_bytes());
         }
         out.extend_from_slice(&self.replies);
         // A tree keeps these bytes until its next flush.
@@ -438,6 +447,9 @@ impl State {
         }
         if flags & ACCOUNTS != 0 {
             state.accounts = Some(Arc::new(take_json(rest)?));
+        }
+        if flags & BARRED != 0 {
+            state.barred = Timestamp(word(rest).filter(|at| *at > 0)?);
         }
         Some(state)
     }

@@ -4,6 +4,8 @@ mod change;
 
 pub use change::{Change, Class, Interest};
 
+use pinion_lsm::Timestamp;
+
 use crate::CoreId;
 
 /// An answer, or the head of one. Values are borrowed from where they stand: the receiver copies them once.
@@ -242,6 +244,20 @@ pub enum Milestone {
     Committed,
 }
 
+/// A moment at which the leader of a group has served reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Since {
+    /// The timestamp that it had published.
+    pub at: Timestamp,
+    /// The time by which it judged expiry.
+    pub time_ms: u64,
+}
+
+impl Since {
+    /// The moment of the read itself.
+    pub const NOW: Self = Self { at: Timestamp::MAX, time_ms: u64::MAX };
+}
+
 /// Receives replies. The groups pass it on as a trait object, so that they are compiled only once.
 pub trait Replies {
     /// Takes one answer, or the next part of an array.
@@ -280,6 +296,9 @@ pub trait Replies {
 
     /// Hears of a change that it has an [interest](Replies::interest) in.
     fn changed(&mut self, _change: Change<'_>) {}
+
+    /// The validated read of `group` that is answered next has found a change. `now` is its moment.
+    fn read_changed(&mut self, _to: ReplyTo, _group: pinion_wal::GroupId, _now: Since) {}
 }
 
 impl<F: FnMut(ReplyTo, Reply<'_>)> Replies for F {

@@ -16,6 +16,7 @@
 //! | `one_log` | the same with one sync, if all participants share a log |
 //! | `staged` | the same with one consensus round before the reply |
 //! | `peek` | reads that need no session |
+//! | `round` | prepared commands, which keep the order of pipelines without locks |
 //! | `recovery` | finishes the transactions of a coordinator that has failed |
 //!
 //! The [messages](crate::operation::transaction) are operations. `command::tx` fetches remote rows through
@@ -25,6 +26,7 @@ mod commit;
 mod one_log;
 pub mod peek;
 mod recovery;
+pub mod round;
 pub(crate) mod session;
 mod staged;
 mod timeout;

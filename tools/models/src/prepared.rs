@@ -1,6 +1,6 @@
 //! Prepared commands: rounds that keep the order of pipelines across groups without locks.
 //!
-//! The server does not run this protocol yet.
+//! The server calls the `Prepare` an `Intend`. It sends each question and each abort as a `Settle`.
 //!
 //! A round logs a `Prepare` in each of its groups, which holds *intents* on its keys. The round takes effect at the
 //! highest of their stamps, when each group logs a `Resolve`. Beside the rounds run lone requests, validated reads,
@@ -16,7 +16,7 @@
 //! | a read of one key waits for the intents that it finds | `ReadPassesIntent` |
 //! | any other lone request that meets an intent takes a stamp, without a `Prepare` | `WritePassesIntent`, `ReadOfTwoKeys…` |
 //! | it takes no stamp while it waits for a lock | `StampTakenBehindLock` |
-//! | while a group has intents, a read also waits for unapplied writes | `ReadPassesUnappliedWrite` |
+//! | a read also waits for the stamped writes that are not applied | `ReadPassesUnappliedWrite` |
 //! | a validated read fails where a lone read would wait | `ValidationIgnoresIntent` |
 //! | locks and hand-overs wait for intents | `LockPassesIntent`, `FencePassesIntent` |
 //! | a question that finds no record is logged, and bars all rounds up to its own | `ProbeBarsNothing`, `BarNotReplicated` |

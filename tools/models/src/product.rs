@@ -5,6 +5,8 @@
 pub mod records;
 #[path = "../../../shard/src/group/state.rs"]
 pub mod replica_state;
+#[path = "../../../shard/state/src/replicated/rounds.rs"]
+pub mod rounds;
 
 use std::hash::{Hash, Hasher};
 

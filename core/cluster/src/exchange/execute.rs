@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use pinion_io::planted;
 use pinion_metrics::stages::Stage;
 use pinion_shard::Freshness;
-use pinion_state::{BatchBuf, CoreId, Prepared, Read, Reply, ReplyError, ReplyTo};
+use pinion_state::{BatchBuf, CoreId, Prepared, Read, Reply, ReplyError, ReplyTo, Since};
 use pinion_wal::GroupId;
 
 use super::message::{Item, Items};
@@ -38,6 +38,7 @@ struct Waiting<'a> {
     to: ReplyTo,
     after: pinion_shard::After,
     freshness: Option<Freshness>,
+    since: Option<Since>,
     read: Read<'a>,
 }
 
@@ -205,8 +206,9 @@ impl<C: Collector> Context<'_, C> {
                     self.state.executor.foreign_scans +=
                         usize::from(from != self.state.core && is_scan(&read.split_database().1));
                     let to = ReplyTo { core: from, slot: flight, index };
-                    let (epoch, freshness) = (items.epoch(), items.take_freshness());
-                    window.reads[window.len] = Some(Waiting { group, epoch, to, after, freshness, read });
+                    let (epoch, freshness, since) = (items.epoch(), items.take_freshness(), items.since());
+                    window.reads[window.len] =
+                        Some(Waiting { group, epoch, to, after, freshness, since, read });
                     window.len += 1;
                     if window.len == WINDOW {
                         self.read_window(&mut window);
@@ -225,7 +227,9 @@ impl<C: Collector> Context<'_, C> {
                 Item::Parking { group, flight, parking } => {
                     self.take_parking((from, flight), group, &parking)
                 }
-                Item::Timing { .. } | Item::Reply { .. } => unreachable!("a request holds no reply"),
+                Item::Timing { .. } | Item::Reply { .. } | Item::Changed(_) => {
+                    unreachable!("a request holds no reply")
+                }
             }
             let may_stop = window.len == 0 && from != self.state.core && self.is_full_for_siblings();
             if may_stop && items.may_be_parted() {
@@ -245,7 +249,7 @@ impl<C: Collector> Context<'_, C> {
         for (waiting, prepared) in reads.iter().flatten().zip(&mut prepared) {
             *prepared = self.owner.prepare(waiting.group, waiting.read);
             if let Some(prepared) = prepared {
-                prepared.expect_epoch(waiting.epoch);
+                (prepared.epoch, prepared.since) = (waiting.epoch, waiting.since);
             }
         }
         let mut round = || {

@@ -72,6 +72,8 @@ pub struct Flights<W> {
     held_max: usize,
     /// `None` on a standalone node.
     retries: Option<Box<Retries<W>>>,
+    /// Whether a reply may be withheld or discarded.
+    is_screening: bool,
 }
 
 impl<W: Recipient> Default for Flights<W> {
@@ -84,12 +86,29 @@ impl<W: Recipient> Flights<W> {
     /// No flights. The core is crowded once `held_max` replies are awaited.
     #[must_use]
     pub const fn new(held_max: usize) -> Self {
-        Self { slots: Vec::new(), free: Vec::new(), held: 0, held_max, retries: None }
+        Self { slots: Vec::new(), free: Vec::new(), held: 0, held_max, retries: None, is_screening: false }
     }
 
     /// From now on, requests are retried.
     pub fn enable_retries(&mut self, retries: Retries<W>) {
-        self.retries = Some(Box::new(retries));
+        (self.retries, self.is_screening) = (Some(Box::new(retries)), true);
+    }
+
+    /// From now on, every reply must pass [`Flights::screen`].
+    pub const fn begin_screening(&mut self) {
+        self.is_screening = true;
+    }
+
+    #[inline]
+    pub const fn is_screening(&self) -> bool {
+        self.is_screening
+    }
+
+    /// Lets a reply that has not arrived go to no recipient.
+    pub fn discard(&mut self, flight: u32, index: u32) {
+        let waiter = &mut self.slots[flight as usize].waiters[index as usize];
+        assert_ne!(*waiter, W::ANSWERED, "reply {index} of flight {flight} has arrived");
+        *waiter = W::DISCARDED;
     }
 
     #[inline]

@@ -404,6 +404,14 @@ impl<C: Collector> Context<'_, C> {
                         break false;
                     }
                 }
+                Ok(Some(Item::Changed(changed))) => {
+                    if self.collector.is_open()
+                        || !self.collector.flights().is_owed_by(place, changed.flight, changed.index)
+                    {
+                        break false;
+                    }
+                    self.collector.note_changed(changed);
+                }
                 Ok(None) => break !self.collector.is_open(),
                 _ => break false,
             }
@@ -457,6 +465,7 @@ fn send_replies(links: &mut Links, remote_requester: CoreId, items: &[u8]) {
                 message::put_reply(&mut short, flight, index, reply);
             }
             Item::Timing { flight, timing } => message::put_timing(&mut short, flight, &timing),
+            Item::Changed(changed) => message::put_changed(&mut short, changed),
             Item::Read { .. } | Item::Batch { .. } | Item::Parking { .. } => {
                 unreachable!("replies hold no request")
             }

@@ -8,10 +8,12 @@
 //! | 1 requests | 1 read | group u32, flight u32, number u32, after u32, length u32, rkyv archive of a `Read` |
 //! | | 6 read in an epoch | epoch u64, then as 1. Item 1 stands for the first epoch |
 //! | | 7 read on a replica | the `Freshness` as two u64, then item 1 or 6. It never leaves its node |
+//! | | 8 validated read | `Since` as two u64, then as 6. It needs feature level 3 |
 //! | | 2 batch | group u32, length u32, the batch as it will stand in the log |
 //! | | 5 parking | group u32, flight u32, then 0 recall, 1 leave, or 2 park: database u8, supply u8, ticket u64, keys u32, consumer group and operation, each with its length; then 0, or 1 and an identity: session u128, role u8, number u64, distance u32, deadline u64 |
 //! | 2 replies | 3 stage timing | flight u32, eight marks u64; between nodes their ages in nanoseconds |
 //! | | 4 reply | flight u32, number u32, tag u8, then by tag: number u64, length u32 and bytes, or nothing |
+//! | | 9 changed | flight u32, number u32, group u32, `Since` as two u64. It precedes the reply to a validated read |
 //! | 3 question | | gathering u32, part u32, subject u8, bytes to the end: what else is asked |
 //! | 4 answer | | gathering u32, part u32, bytes to the end |
 //! | 5 quiet | | none: the sender was stopped and asks nothing any more |
@@ -35,7 +37,7 @@ use pinion_shard::After;
 use pinion_shard::Freshness;
 use pinion_state::catalog::FIRST_EPOCH;
 use pinion_state::operation::Operation;
-use pinion_state::{CoreId, Identity, Read, Reply, ReplyError, Role};
+use pinion_state::{CoreId, Identity, Read, Reply, ReplyError, Role, Since};
 use pinion_wal::GroupId;
 pub use subject::Subject;
 
@@ -60,6 +62,8 @@ const REPLY: u8 = 4;
 const PARKING: u8 = 5;
 const READ_IN_EPOCH: u8 = 6;
 const READ_ON_REPLICA: u8 = 7;
+const VALIDATED_READ: u8 = 8;
+const CHANGED: u8 = 9;
 
 const fn encode_after(after: After) -> u32 {
     match after {
@@ -191,6 +195,8 @@ pub enum Item<'a> {
         /// The reply.
         reply: Reply<'a>,
     },
+    /// A validated read takes effect later than it was sent.
+    Changed(Changed),
     /// A blocking request, or its end.
     Parking {
         /// The group that holds the request.
@@ -200,6 +206,16 @@ pub enum Item<'a> {
         /// What to do.
         parking: Parking<'a>,
     },
+}
+
+/// The notice that the keys of a validated read may have changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Changed {
+    pub flight: u32,
+    pub index: u32,
+    pub group: GroupId,
+    /// The moment that the next reads of this group should name.
+    pub since: Since,
 }
 
 impl Item<'_> {
@@ -214,18 +230,24 @@ pub struct Items<'a> {
     rest: &'a [u8],
     epoch: u64,
     freshness: Option<Freshness>,
+    since: Option<Since>,
 }
 
 impl<'a> Items<'a> {
     /// The items in a buffer of items alone (see [`put_read`]).
     #[must_use]
     pub const fn of(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes, epoch: FIRST_EPOCH, freshness: None }
+        Self { rest: bytes, epoch: FIRST_EPOCH, freshness: None, since: None }
     }
 
     /// The epoch of its group that the sender of the last read knew.
     pub(crate) const fn epoch(&self) -> u64 {
         self.epoch
+    }
+
+    /// Set if the last read is a validated one.
+    pub(crate) const fn since(&self) -> Option<Since> {
+        self.since
     }
 
     /// Set if the last read is for this node's replica, whether or not that leads.
@@ -289,7 +311,8 @@ impl<'a> Items<'a> {
 
     fn item(&mut self) -> Option<Item<'a>> {
         match self.u8()? {
-            tag @ (READ | READ_IN_EPOCH) => {
+            tag @ (READ | READ_IN_EPOCH | VALIDATED_READ) => {
+                self.since = if tag == VALIDATED_READ { Some(self.take_since()?) } else { None };
                 self.epoch = if tag == READ { FIRST_EPOCH } else { self.u64()? };
                 self.read()
             }
@@ -298,8 +321,16 @@ impl<'a> Items<'a> {
             TIMING => self.timing(),
             REPLY => self.reply(),
             PARKING => self.parking(),
+            CHANGED => {
+                let (flight, index, group) = (self.u32()?, self.u32()?, GroupId(self.u32()?));
+                Some(Item::Changed(Changed { flight, index, group, since: self.take_since()? }))
+            }
             _ => None,
         }
+    }
+
+    fn take_since(&mut self) -> Option<Since> {
+        Some(Since { at: Timestamp(self.u64()?), time_ms: self.u64()? })
     }
 
     fn read(&mut self) -> Option<Item<'a>> {
@@ -430,6 +461,29 @@ pub(crate) fn put_read(
     read.archive(out);
     let len = u32::try_from(out.len() - at).expect("limits bound every argument");
     out[at - 4..at].copy_from_slice(&len.to_le_bytes());
+}
+
+/// Appends a read that its group validates.
+#[inline]
+pub(crate) fn put_validated_read(
+    out: &mut Vec<u8>,
+    (group, epoch): (GroupId, u64),
+    (flight, index): (u32, u32),
+    since: Since,
+    archive: &[u8],
+) {
+    out.push(VALIDATED_READ);
+    out.extend_from_slice([since.at.0, since.time_ms, epoch].map(u64::to_le_bytes).as_flattened());
+    out.extend_from_slice(
+        [group.0, flight, index, encode_after(After::Nothing)].map(u32::to_le_bytes).as_flattened(),
+    );
+    put_bytes(out, archive);
+}
+
+pub fn put_changed(out: &mut Vec<u8>, Changed { flight, index, group, since }: Changed) {
+    out.push(CHANGED);
+    out.extend_from_slice([flight, index, group.0].map(u32::to_le_bytes).as_flattened());
+    out.extend_from_slice([since.at.0, since.time_ms].map(u64::to_le_bytes).as_flattened());
 }
 
 /// Makes the next read one for this node's replica.

@@ -3,6 +3,7 @@
 //! An outbound buffer holds the reads first, then the write batches. A connection never has both outstanding.
 
 use pinion_shard::After;
+use pinion_state::limits::BATCH_COMMANDS_MAX;
 use pinion_state::operation::Operation;
 use pinion_state::{BatchBuf, BatchBuilder, Command, CoreId, Keyspace, NodeId, Origin, Read};
 use pinion_wal::GroupId;
@@ -160,6 +161,29 @@ impl OutboundBuffer {
         };
         let batch = self.open_batch(target, fits, waiter, flights, spare);
         batch.join(|builder| builder.push_operation(operation), waiter, flights)
+    }
+
+    /// Adds encoded operations to one batch, so that the group executes all or none.
+    pub(super) fn push_window<'a, W: Recipient>(
+        &mut self,
+        target: (Target, Keyspace),
+        commands: impl Iterator<Item = (&'a [u8], W)>,
+        flights: &mut Flights<W>,
+        spare: &mut Spare,
+    ) {
+        let mut commands = commands.peekable();
+        let Some(&(_, first)) = commands.peek() else { return };
+        let fits = |builder: &BatchBuilder| {
+            builder.takes_operations() && builder.count() < BATCH_COMMANDS_MAX as u32 / 2
+        };
+        let batch = self.open_batch(target, fits, first, flights, spare);
+        for (operation, waiter) in commands {
+            batch.join(
+                |builder| builder.push_with(|bytes| bytes.extend_from_slice(operation)),
+                waiter,
+                flights,
+            );
+        }
     }
 
     /// Adds a batch that takes no more commands. Its recipients wait in `flight`.

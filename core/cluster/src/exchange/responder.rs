@@ -34,6 +34,17 @@ struct Outgoing {
     marked: usize,
 }
 
+impl Outgoing {
+    #[inline]
+    fn begun(&mut self) -> &mut Self {
+        if self.message.is_empty() {
+            self.message = Vec::with_capacity(MESSAGE_BYTES_FIRST);
+            message::begin_replies(&mut self.message);
+        }
+        self
+    }
+}
+
 /// The outgoing replies of one core.
 pub struct Responder {
     core: CoreId,
@@ -92,11 +103,7 @@ impl Responder {
             self.outgoing_bytes += self.remote_requesters.reply(to, reply);
             return;
         }
-        let outgoing = &mut self.outgoing[to.core.0 as usize];
-        if outgoing.message.is_empty() {
-            outgoing.message = Vec::with_capacity(MESSAGE_BYTES_FIRST);
-            message::begin_replies(&mut outgoing.message);
-        }
+        let outgoing = self.outgoing[to.core.0 as usize].begun();
         if outgoing.answered.last() != Some(&to.slot) {
             if outgoing.marked == outgoing.answered.len() {
                 self.unmarked.push(to.core);
@@ -118,6 +125,15 @@ impl Responder {
         let before = outgoing.message.len();
         message::put_reply(&mut outgoing.message, to.slot, to.index, reply);
         self.outgoing_bytes += outgoing.message.len() - before;
+    }
+
+    /// Buffers the notice about a validated read of another core or node.
+    pub fn note_changed(&mut self, core: CoreId, changed: message::Changed) {
+        let items = match is_remote_requester(core) {
+            true => self.remote_requesters.packet(core, false),
+            false => &mut self.outgoing[core.0 as usize].begun().message,
+        };
+        message::put_changed(items, changed);
     }
 
     /// Sends the replies to sibling cores.

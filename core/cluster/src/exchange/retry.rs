@@ -24,18 +24,24 @@ use pinion_wal::GroupId;
 use reads::{KeptReads, WithheldRead};
 use rustc_hash::FxHashMap;
 use writes::Stream;
+pub(super) use writes::is_failure;
 
 use super::flight::Recipient;
 use crate::routing::route::Routes;
 
 /// An identity outlives `request-timeout` by this long. It covers errors in the estimate of the oracle's time.
-const IDENTITY_MARGIN_MS: u64 = 600_000;
+pub(super) const IDENTITY_MARGIN_MS: u64 = 600_000;
 /// The bounds on the pause before a retry. Between them it is an eighth of the request's age.
 const PAUSE_MS: (u64, u64) = (2, 100);
 /// New writes are refused once the kept bytes exceed twice their budget by the largest request.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// The blocking requests of one group whose replies wait to be acknowledged.
 const RECEIVED_MAX: usize = 256;
+
+/// The pause before the retry of a request from `since`.
+pub(super) fn pause_ms(since: Mono, now: Mono) -> u64 {
+    (now.nanos_since(since) / 8_000_000).clamp(PAUSE_MS.0, PAUSE_MS.1)
+}
 
 /// What holds for the requests of one turn.
 #[derive(Clone, Copy, Default)]
@@ -64,7 +70,7 @@ impl Terms {
 
     /// When to retry a request from `since` that fails now.
     fn retry_at(&self, since: Mono) -> Mono {
-        self.now.plus_millis((self.now.nanos_since(since) / 8_000_000).clamp(PAUSE_MS.0, PAUSE_MS.1))
+        self.now.plus_millis(pause_ms(since, self.now))
     }
 }
 

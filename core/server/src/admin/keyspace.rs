@@ -12,7 +12,7 @@ use pinion_cluster::exchange::message;
 use pinion_io::Mono;
 use pinion_runtime::{ConnId, Outbox};
 use pinion_shard::Counting;
-use pinion_state::transaction::{Open, RecordState, TransactionId};
+use pinion_state::transaction::{Open, TransactionId};
 use pinion_state::{CoreId, KeyCount, KeyCounts};
 use pinion_wal::GroupId;
 
@@ -115,7 +115,7 @@ impl Context<'_> {
     fn begin_count(&mut self) {
         let (now, Counts { waiting, next, running }) = (self.clock.now.mono, &mut self.state.counts);
         let open = self.owner.open_transactions().into_iter();
-        let is_prepared = |open: &Open| matches!(open.record_state, RecordState::Prepared { .. });
+        let is_prepared = |open: &Open| open.record_state.is_prepared();
         let prepared = Vec::from_iter(open.filter(is_prepared).map(|open| (open.group, open.id)));
         let mut count = next.take().unwrap_or_else(|| {
             let scope = waiting[0].scope.clone();

@@ -19,6 +19,7 @@
 
 mod arrivals;
 pub(crate) mod order;
+mod read_window;
 mod reads;
 mod replica_reads;
 mod ring;
@@ -41,6 +42,7 @@ use pinion_io::Mono;
 use pinion_protocol::resp::{Parser, Protocol};
 use pinion_runtime::ConnId;
 use pinion_wal::GroupId;
+pub(crate) use read_window::ReadWindow;
 pub(crate) use reads::PendingReads;
 pub(crate) use replica_reads::{ReplicaReads, Way};
 pub use ring::{Passed, ReplyRing, Sketch};
@@ -184,6 +186,8 @@ pub struct Connection {
     pub lanes: u64,
     /// Its unanswered reads, on a member of a cluster.
     pub(crate) reads: PendingReads,
+    /// Set while it has validated reads.
+    pub(crate) read_window: Option<Box<ReadWindow>>,
     /// Set while its reads may go to replicas.
     pub(crate) replica_reads: Option<Box<ReplicaReads>>,
     /// What MULTI has queued and WATCH has seen.
@@ -270,6 +274,7 @@ impl Connection {
             listed: false,
             lanes: 0,
             reads: PendingReads::default(),
+            read_window: None,
             replica_reads: None,
             transaction: None,
             fence: None,

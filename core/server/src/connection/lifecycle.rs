@@ -4,6 +4,7 @@
 //! the socket, and the core forgets the connection.
 
 use super::conn::WaitReason;
+use super::conn::order::Run;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -167,7 +168,10 @@ impl Connections {
     pub fn lose_client(&mut self, conn: ConnId) {
         let holds_commands = |it: &&mut Connection| {
             let keeps_order = it.waits == Some(WaitReason::EarlierReplies) || it.order.is_active();
-            it.phase == Phase::Open && it.is_stalled() && !it.is_blocked() && keeps_order
+            // A window that comes back needs the reply ring for its order.
+            let has_window = it.order.run == Run::Window && !it.ring.is_empty();
+            it.phase <= Phase::Draining && has_window
+                || it.phase == Phase::Open && it.is_stalled() && !it.is_blocked() && keeps_order
         };
         let Some(connection) = self.router.conns.get_mut(conn).filter(holds_commands) else {
             return self.break_off(conn);

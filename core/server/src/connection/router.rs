@@ -22,6 +22,7 @@ mod retry;
 mod room;
 mod script;
 mod streamed;
+mod validated;
 
 use displaced::Displacements;
 pub(crate) use displaced::Rerun;
@@ -30,6 +31,8 @@ use feed::Feed;
 pub(crate) use output::Output;
 use pinion_cluster::exchange::Responder;
 use pinion_cluster::exchange::flight::Flights;
+use pinion_cluster::exchange::message::Changed;
+use pinion_cluster::exchange::prepared::Rounds;
 use pinion_cluster::waiter::SequenceNumber;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::{CommandId, encode};
@@ -41,7 +44,7 @@ use pinion_runtime::outbox::LARGE_BUFFERS_MAX;
 use pinion_runtime::{ConnId, Outbox};
 use pinion_shard::Copies;
 use pinion_state::{
-    Change, CoreId, Displaced, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo,
+    Change, CoreId, Displaced, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo, Since,
 };
 pub use record::Record;
 use record::{LastTurn, Measured, Run};
@@ -104,6 +107,8 @@ pub struct ReplyRouter {
     cores: u16,
     pub conns: Conns,
     pub flights: Flights<Waiter>,
+    pub rounds: Rounds<Waiter>,
+    pub(crate) validation: validated::Validation,
     pub gatherings: Gatherings,
     /// The complete reports, which the admin module encodes.
     pub reports: Vec<u32>,
@@ -174,6 +179,8 @@ impl ReplyRouter {
             cores,
             conns: Conns::default(),
             flights: Flights::new(awaited_max),
+            rounds: Rounds::default(),
+            validation: validated::Validation::default(),
             gatherings: Gatherings::default(),
             reports: Vec::new(),
             next_pages: Vec::new(),
@@ -289,7 +296,7 @@ impl ReplyRouter {
         }
         let waiter = self.flights.answer(flight, index);
         self.responder.note_answered(flight);
-        if self.flights.retries().is_some() && self.drop_for_retry(flight, index, waiter, reply) {
+        if self.flights.is_screening() && self.drop_for_retry(flight, index, waiter, reply) {
             return;
         }
         // Most writes end here. Such a reply is too short to need a budget.
@@ -556,6 +563,7 @@ impl ReplyRouter {
     pub fn check(&self) {
         assert!(self.open.is_none(), "an array lacks elements");
         self.flights.check();
+        self.rounds.check();
         self.conns.iter().for_each(crate::connection::conn::Connection::check);
         let held: usize =
             self.conns.iter().map(|conn| conn.unsent_bytes + conn.out.len() + conn.ring.early_bytes()).sum();
@@ -592,6 +600,15 @@ impl Replies for ReplyRouter {
         let is_standalone = self.flights.retries().is_none();
         self.wanted_recalls.extend(is_standalone.then_some((origin, group)));
         is_standalone
+    }
+
+    fn read_changed(&mut self, to: ReplyTo, group: pinion_wal::GroupId, since: Since) {
+        let changed = Changed { flight: to.slot, index: to.index, group, since };
+        if to.core == self.core {
+            self.take_changed(changed)
+        } else {
+            self.responder.note_changed(to.core, changed)
+        }
     }
 
     fn takes_writes(&mut self) -> bool {

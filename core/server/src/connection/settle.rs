@@ -36,6 +36,7 @@ impl Connections {
         }
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         connection.listed = false;
+        connection.read_window.take_if(|_| connection.ring.is_empty());
         let mut withheld = None;
         if connection.order.is_active()
             && let Some(until) = connection.end_pipeline(self.now.mono)

@@ -11,7 +11,7 @@ use pinion_state::operation::keyspace::Write;
 use pinion_state::operation::{Encode, OperationBuf};
 use pinion_state::part::reply_of;
 use pinion_state::transaction::{RECORD_KEYSPACE, Request};
-use pinion_state::{ALL_DATABASES, Command, Keyspace, Read, Reply, ReplyError, ReplyTo};
+use pinion_state::{ALL_DATABASES, BatchBuf, Command, Keyspace, Read, Reply, ReplyError, ReplyTo};
 
 use super::transaction::is_queued;
 use super::{Core, TASK_MICROS};
@@ -237,6 +237,9 @@ impl Core {
     /// Lets the coordinator go on, before the requests of this turn are sent.
     #[inline]
     pub(super) fn run_coordinator(&mut self) {
+        if self.connections.router.validation.has_waiting() {
+            self.read_again();
+        }
         let attempts = self.connections.take_due_attempts();
         if !attempts.is_empty() {
             self.start_attempts(attempts);
@@ -284,6 +287,9 @@ impl Core {
             }
             let has_run_errands = self.exchange().run_errands(&link, |ticket| Waiter::Coordinator { ticket });
             link.take_requests().into_iter().for_each(|request| self.send_request(&request));
+            for (group, resolve) in link.take_resolves() {
+                self.exchange().send_unawaited(group, BatchBuf::from_bytes(resolve).expect("it was a batch"));
+            }
             self.exchange().execute_reads();
             let has_news =
                 has_run_errands || !self.connections.router.coordinated.is_empty() || !finished.is_empty();

@@ -39,7 +39,11 @@ impl Core {
                 return self.connections.refuse(conn, &error);
             }
             (Action::Records(_), _) => {}
-            (_, Way::Leader(_, span) | Way::Job(span, _)) if self.redirect_span(conn, *span) => return,
+            (_, Way::Leader(_, span) | Way::Job(span, _) | Way::Window(span) | Way::Validated(span))
+                if self.redirect_span(conn, *span) =>
+            {
+                return;
+            }
             (Action::Restore(restore), _) => return self.restore(conn, command, restore, way),
             _ => {}
         }
@@ -61,6 +65,8 @@ impl Core {
         };
         attempt.as_ref().unwrap_or(action).with_program(|program| match way {
             Way::Leader(route, _) => self.sender().send(conn, route, program, waiter),
+            Way::Window(span) => self.join_window(conn, (action, program), span, waiter),
+            Way::Validated(span) => self.read_validated(conn, program, span, waiter),
             Way::Replica(route, way) => self.read_anywhere(conn, (route, way), program, waiter),
             Way::Job(_, is_batched) => {
                 let job = self.job_of_keys(conn, (action, program), is_batched);

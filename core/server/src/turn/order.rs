@@ -3,6 +3,7 @@
 //! | way | when |
 //! |---|---|
 //! | a [direct read](super::direct) or a write in a [round](super::rounds) | this core has its group, and all outstanding commands are of these kinds |
+//! | a [window of writes, or validated reads](super::spread) | it is part of a pipeline, and nothing else is outstanding |
 //! | through the exchange, or a handler of its own | nothing is outstanding, or only commands of its [`Run`] |
 //! | a job of the coordinator | no single group can run it; or a long pipeline has had to wait, and this window of it follows |
 //! | it waits for the earlier replies | otherwise |
@@ -49,6 +50,10 @@ pub(super) enum Way {
     Round(u32),
     /// It joins the round as one write per key.
     RoundOfKeys,
+    /// It joins the window of its connection.
+    Window(Span),
+    /// It is a validated read.
+    Validated(Span),
     /// It goes to the leader of a group.
     Leader(Route, Span),
     /// It is a read in a replica read mode.
@@ -165,6 +170,7 @@ impl Core {
         let (connection, mut is_throttled) = (self.connection(conn), false);
         if self.keeps_local_order(connection)
             && connection.may_join_round()
+            && (connection.order.spread_writes == 0 || self.connections.is_lone_command(conn))
             && !self.joins_batch(conn, action)
             && (self.is_strict(connection)
                 || is_bounded(command, action, request, self.connections.request_bytes()))
@@ -261,10 +267,16 @@ impl Core {
             (Some(span), Some(route)) if !is_stamped && !self.is_copy(action) => Way::Leader(route, span),
             (Some(span), _) => Way::Job(span, false),
         };
+        let (run, way) = match way {
+            Way::Leader(route, span) if run == Run::Alone && !planted::is("order-ignored") => {
+                self.choose_spread(conn, command, (action, request), (route, span)).unwrap_or((run, way))
+            }
+            way => (run, way),
+        };
         if self.connections.is_owed(conn) && !planted::is("order-ignored") {
-            self.may_overlap(conn, action, run, matches!(way, Way::Job(..)))?;
+            self.may_overlap(conn, (action, request), run, matches!(way, Way::Job(..)))?;
         }
-        self.connection_mut(conn).order.run = run;
+        self.connection_mut(conn).order.begin(run);
         match action {
             Action::Operation(_) if !self.connections.may_start_operation(conn, command) => {
                 Err(EarlierReplies)
@@ -281,7 +293,13 @@ impl Core {
     }
 
     /// Fails unless a command may begin before the earlier ones are answered.
-    fn may_overlap(&mut self, conn: ConnId, action: &Action<'_>, run: Run, is_job: bool) -> Choice<()> {
+    fn may_overlap(
+        &mut self,
+        conn: ConnId,
+        (action, request): (&Action<'_>, &Request<'_>),
+        run: Run,
+        is_job: bool,
+    ) -> Choice<()> {
         let is_window_full = matches!(action, Action::PubSub(_)) && !is_job && self.bus().is_window_full();
         let connection = self.connection(conn);
         let may_overlap = match &connection.fence {
@@ -292,11 +310,13 @@ impl Core {
                 !(self.must_delay_job(conn) || has_info && connection.awaits_writes())
             }
             None if connection.order.continues(run) => {
-                !is_job && !needs_all_replies(action) && !is_window_full
+                !is_job
+                    && !needs_all_replies(action)
+                    && !is_window_full
+                    && self.has_room_in_run(conn, run, action, request)
             }
             None => {
-                let order = &mut self.connection_mut(conn).order;
-                order.has_waited = run != Run::Throttled && order.run != Run::Throttled;
+                self.connection_mut(conn).order.note_wait(run);
                 false
             }
         };

@@ -33,6 +33,7 @@ impl Core {
         self.follow_leaders();
         if !self.cluster.routes.has_ranges_of(&earlier) {
             self.coordinator.follow_ranges(Owners::of(&self.cluster.routes));
+            self.connections.router.validation.since.clear();
             self.sender().follow_ranges();
             self.exchange().follow_ranges(&earlier);
         }
@@ -56,6 +57,10 @@ impl Core {
         for (conn, rerun) in reruns {
             let (waiter, keyspace, operation) = match rerun {
                 Rerun::Job { waiter, keyspace, operation } => (waiter, keyspace, operation),
+                Rerun::Step { waiter, keyspace, operation } => {
+                    self.send_step(conn, keyspace, operation, waiter);
+                    continue;
+                }
                 Rerun::Pages { gathering, flight } => {
                     let timeout_ms = self.live.request_timeout_ms;
                     self.sender().restart_pages(conn, (gathering, flight), timeout_ms);

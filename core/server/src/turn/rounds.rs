@@ -44,7 +44,7 @@ fn divisible<'r, 'a>(action: &'r Action<'a>) -> Option<&'r Keyed<'a>> {
 
 /// Whether an action is a write that a round can hold.
 #[inline(always)]
-fn fits_round(action: &Action<'_>) -> bool {
+pub(super) fn fits_round(action: &Action<'_>) -> bool {
     match action {
         Action::Write(_) => true,
         Action::Keyed(keyed) => matches!(keyed.kind, KeyedKind::Del | KeyedKind::MSet | KeyedKind::MSetNx),
@@ -89,7 +89,7 @@ impl Core {
 
     /// An upper bound on the encoded arguments of the current request.
     #[inline]
-    fn encoded_bytes(&self, action: &Action<'_>, request: &Request<'_>) -> usize {
+    pub(super) fn encoded_bytes(&self, action: &Action<'_>, request: &Request<'_>) -> usize {
         match action {
             Action::Operation(operation) => operation.as_operation().bytes().len(),
             _ => {

@@ -403,7 +403,7 @@ fn a_long_request_does_not_run_as_a_job() {
             scene.cluster.node(0).unwrap().machines().map(|it| it.counters().transactions).sum::<u64>()
         };
         let before = jobs(&scene);
-        let pipeline = format!("DEL a, RPUSH b 1, {middle}, ECHO {}", "x".repeat(10_000));
+        let pipeline = format!("DEL a, RPUSH b 1 2 3, LPOP b 2, {middle}, ECHO {}", "x".repeat(10_000));
         assert!(!scene.ask(0, &pipeline).contains('-'));
         jobs(&scene) - before
     };

@@ -44,7 +44,8 @@ fn every_path_is_sampled_once_by_key() {
     let mut node = fresh(&options(2));
     // In one long pipeline, the commands would share a transaction, in which each key counts once.
     let pipelines = [
-        "SET plain 1, GET plain, GET plain",
+        "SET plain 1, GET plain",
+        "GET plain",
         "HSET hash f v, HGET hash f",
         "MULTI, INCR block, EXEC",
         "MSET a 1 b 2, MGET c d",

@@ -114,6 +114,7 @@ impl Inventory {
             for record_state in state.transactions.open.values() {
                 match record_state {
                     RecordState::Prepared { primary, .. } => groups.push(primary.0),
+                    RecordState::Round(round) => groups.extend(round.groups.iter().map(|it| it.0)),
                     RecordState::Committed { secondaries, .. } => {
                         groups.extend(secondaries.iter().map(|it| it.0))
                     }

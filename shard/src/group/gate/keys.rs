@@ -26,6 +26,15 @@ impl KeySet {
         keys
     }
 
+    /// An empty set with room for `count` keys.
+    pub fn with_capacity(count: usize) -> Self {
+        if count > 1 {
+            Self::Many(FxHashSet::with_capacity_and_hasher(count, Default::default()))
+        } else {
+            Self::Empty
+        }
+    }
+
     pub fn of_read(read: &Read<'_>) -> Self {
         let mut keys = Self::Empty;
         match *read {
@@ -71,7 +80,7 @@ impl KeySet {
         }
     }
 
-    fn insert(&mut self, position: u64) {
+    pub fn insert(&mut self, position: u64) {
         match self {
             Self::Empty => *self = Self::One(position),
             Self::One(known) if *known != position => {

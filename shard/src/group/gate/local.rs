@@ -2,7 +2,7 @@
 
 use std::rc::{Rc, Weak};
 
-use pinion_io::Mono;
+use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
 use pinion_state::transaction::{AppendedRows, LentRows, TransactionId};
 use pinion_state::{BatchBuf, Replies, ReplyError, ScanPosition};
@@ -34,13 +34,18 @@ impl Group {
         !self.gate.is_empty()
     }
 
-    /// Whether a request for the key at `position` would wait for a transaction or a held batch.
+    /// Whether a request for the key at `position` would wait for a transaction, a round or a held batch.
     pub fn is_claimed(&self, position: u64, writes: bool) -> bool {
-        self.gate.claims.iter().any(|claim| {
+        let key = KeySet::One(position);
+        let is_rival = |claim: &Claim| {
             (writes || !claim.is_shared)
-                && (claim.owner.is_some() || matches!(claim.stage, Stage::Held { batch: Some(_), .. }))
-                && claim.keys.overlaps(&KeySet::One(position))
-        })
+                && (claim.owner.is_some()
+                    || claim.order.is_some()
+                    || matches!(claim.stage, Stage::Held { batch: Some(_), .. }))
+                && claim.keys.overlaps(&key)
+        };
+        self.gate.claims.iter().any(is_rival)
+            || self.gate.has_intent_on(&key) && !planted::is("read-passes-intent")
     }
 
     /// Takes a batch whose keys are not [claimed](Group::is_claimed), ahead of those that the gate holds.
@@ -75,6 +80,7 @@ impl Group {
         let is_claimed =
             self.gate.claims.iter().any(|claim| claim.owner != Some(*id) && claim.keys.overlaps(&key));
         let is_free = !is_claimed
+            && !self.gate.has_intent_on(&key)
             && self.waiting.is_empty()
             && self.machine.apply.state().owns(ScanPosition(position).slot())
             && self.may_read(moment.mono)

@@ -3,6 +3,7 @@
 use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
 use pinion_state::limits::LOCK_LEASE_MS_MAX;
+use pinion_state::members::Level;
 use pinion_state::operation::transaction::{
     self, Commit, Decide, Decoded, Fetch, FetchRange, Grant, Lock, Outcome, Prepare, Release, Renew, Resolve,
     Verdict,
@@ -56,7 +57,7 @@ impl Gate {
 impl Group {
     /// The locks that transactions hold or await, oldest first.
     pub fn locks(&self, now: Mono) -> impl Iterator<Item = LockStatus> {
-        self.gate.claims.iter().filter_map(move |claim| {
+        let locks = self.gate.claims.iter().filter_map(move |claim| {
             let id = claim.owner.filter(|id| *id != super::steps::OWNER)?;
             let (state, primary) = match (&claim.stage, self.machine.apply.state().transactions.open.get(&id))
             {
@@ -67,7 +68,8 @@ impl Group {
             };
             let age_ms = now.nanos_since(claim.locked_at) / 1_000_000;
             Some(LockStatus { group: self.id, id, state, slots: claim.keys.slots(), primary, age_ms })
-        })
+        });
+        self.intent_statuses(now).chain(locks)
     }
 
     /// Extends the lease of a running transaction. Returns its claim, unless it has lost its locks.
@@ -133,7 +135,7 @@ impl Group {
             Decoded::Fetch(Fetch { id, .. }) | Decoded::FetchRange(FetchRange { id, .. }) => {
                 let is_requested = |claim: &&mut Claim| claim.owner == Some(*id) && claim.since().is_some();
                 if let Some(claim) = self.gate.claims.iter_mut().rfind(is_requested) {
-                    self.gate.held_bytes += claim.attach(read, to, After::Nothing);
+                    self.gate.held_bytes += claim.attach((read, None), to, After::Nothing);
                 } else if self.renew(id, now).is_some() {
                     self.read_now(read, to, After::Nothing, moment, time_ms, out);
                 } else {
@@ -190,6 +192,8 @@ impl Group {
             | Decoded::Resolve(_)
             | Decoded::Forget(_)
             | Decoded::Spill(_)
+            | Decoded::Intend(_)
+            | Decoded::Settle(_)
             | Decoded::NextChunk(_)
             | Decoded::Pin(_) => {
                 out.reply(to, refusal);
@@ -209,6 +213,11 @@ impl Group {
 
     pub(super) fn shut_gate(&mut self, now: Mono) {
         self.gate.shut_until = now.plus_millis(GATE_SHUT_MS);
+        self.track_writes();
+    }
+
+    /// Shuts the gate until it has no claims.
+    pub(super) fn track_writes(&mut self) {
         if std::mem::take(&mut self.gate.is_open) {
             // The keys of the writes in flight are unknown.
             let index = self.proposed.back().map_or(LogIndex(0), |last| last.index);
@@ -314,7 +323,10 @@ impl Group {
         let split = Batch::split(batch.as_bytes()).ok().map(|(batch, _)| batch);
         let split = split.filter(|batch| batch.header.kind == Kind::Operations && batch.header.count == 1);
         let record = split.and_then(|batch| Decoded::open(batch.archives().next()?));
+        let mut replacement = None;
         let verdict = match record {
+            Some(Decoded::Intend(intend)) => self.take_intend(intend, &batch, now).map(|it| replacement = it),
+            Some(Decoded::Settle(_)) if self.configuration.members.level >= Level::RELEASE_0_4 => Ok(()),
             Some(Decoded::Prepare(Prepare { id, time_ms, .. })) => {
                 self.log_locks(id, time_ms, planted::is("late-prepare-accepted"))
             }
@@ -332,7 +344,7 @@ impl Group {
             _ => Err(ReplyError::TryAgain),
         };
         match verdict {
-            Ok(()) => self.enqueue(batch, now),
+            Ok(()) => self.enqueue(replacement.unwrap_or(batch), now),
             Err(error) => refuse(&batch, error, out),
         }
     }

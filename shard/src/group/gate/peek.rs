@@ -33,12 +33,13 @@ impl Group {
         if !self.gate.is_restored {
             return out.reply(to, Reply::Error(ReplyError::TryAgain));
         }
-        let claims = Vec::from_iter(self.gate.claims.iter().filter(|claim| claim.hides_rows()));
-        if claims.is_empty() || planted::is("peek-passes-lock") {
+        let claims = self.gate.claims.iter().filter(|claim| claim.hides_rows()).map(|claim| &claim.keys);
+        let hidden = Vec::from_iter(claims.chain(self.gate.intended_keys()));
+        if hidden.is_empty() || planted::is("peek-passes-lock") {
             return self.read_now(read, to, After::Nothing, moment, time_ms, out);
         }
         let keys = (0..).zip(peek.keys.iter().map(|key| KeySet::One(Key::new(key).position().0)));
-        let locked = keys.filter(|(_, key)| claims.iter().any(|claim| claim.keys.overlaps(key)));
+        let locked = keys.filter(|(_, key)| hidden.iter().any(|keys| keys.overlaps(key)));
         let [packed, buffer] = &mut <[Vec<u8>; 2]>::default();
         let marked = Peek { locked: Sequence::pack(locked.map(|(index, _)| index), packed), ..peek }.encode();
         let marked = Read::Operation { operation: marked.as_operation() };

@@ -11,7 +11,8 @@ use crate::apply::halt::HaltCause;
 use crate::command::execute::Env;
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Operation, Program};
-use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo};
+use crate::replicated::rounds::Vote;
+use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo, Role};
 
 /// An entry that is being decoded.
 pub(super) struct Reading {
@@ -84,6 +85,11 @@ impl Item {
     /// The identity of its batch. `data` is its entry.
     pub fn identity(&self, data: &[u8]) -> Option<Identity> {
         self.is_identified.then(|| Identity::read(&data[self.batch_at..])).flatten()
+    }
+
+    /// The decision of the round that its batch resolves.
+    pub fn decision(&self, data: &[u8]) -> Vote {
+        Vote::from_bits(Header::decode(&data[self.batch_at..]).expect("it was decoded before").decision)
     }
 
     /// Whether it [takes the place](crate::BatchBuf::blank) of a command whose reply has arrived.
@@ -173,7 +179,9 @@ impl Reading {
                 level,
             },
             to: (self.answer && kind.is_answered()).then(|| header.origin.reply_to(index)),
-            late: header.deadline_ms != 0 && header.stamp.time_ms > header.deadline_ms,
+            late: header.deadline_ms != 0
+                && header.stamp.time_ms > header.deadline_ms
+                && Identity::read(&self.data[self.batch_at..]).is_none_or(|it| it.role != Role::Round),
             is_displaced: self.is_displaced,
             is_reported: self.is_reported,
             is_identified: header.client_id != 0,

@@ -133,9 +133,7 @@ impl Store {
         let tenure = &mut self.state.tenure;
         match serde_json::from_slice(step).map_err(|_| HaltCause::UnknownControl)? {
             HandOverStep::Fence(fence) => {
-                let mut open = self.state.transactions.open.values();
-                let has_prepared =
-                    open.any(|record_state| matches!(record_state, RecordState::Prepared { .. }));
+                let has_prepared = self.state.transactions.open.values().any(RecordState::is_prepared);
                 if !tenure.has_finished(fence.job) && (!has_prepared || planted::is("prepare-left-behind")) {
                     tenure.fence.get_or_insert(fence);
                 }

@@ -37,6 +37,8 @@ pub struct Prepared<'a> {
     /// Whether the read has no other key than the prefetched one.
     has_one_key: bool,
     pub epoch: u64,
+    /// Set if it is validated. Its origin then learns whether its keys have changed since.
+    pub since: Option<crate::Since>,
 }
 
 /// A read, and the moment at which it takes effect.
@@ -69,6 +71,11 @@ impl<'a> Prepared<'a> {
 
     pub const fn database(&self) -> u8 {
         self.database
+    }
+
+    /// The metadata row of its only key, if that is encoded already.
+    pub(super) fn only_place(&self) -> Option<&MetadataKey> {
+        self.prefetch.as_ref().filter(|_| !matches!(self.read, Read::Operation { .. })).map(|it| &it.place)
     }
 
     /// Lets the group answer it only in this epoch.
@@ -201,7 +208,7 @@ impl Apply {
     }
 
     #[inline]
-    fn keyspace_of(&self, database: u8) -> Keyspace {
+    pub(super) fn keyspace_of(&self, database: u8) -> Keyspace {
         self.state().databases.stored(Keyspace::of_database(database))
     }
 
@@ -219,7 +226,7 @@ impl Apply {
                 Some(true),
             ),
         };
-        Prepared { read, database, prefetch, has_one_key: has_one_key == Some(true), epoch: 0 }
+        Prepared { read, database, prefetch, has_one_key: has_one_key == Some(true), epoch: 0, since: None }
     }
 
     /// Asks for the next memory that a read will look at; answers whether it will look at more.

@@ -17,16 +17,17 @@ use crate::encoding::part::{Part, parts, put_reply, reply_of};
 use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX};
 use crate::operation::Argument;
 use crate::replicated::sessions::{Sessions, Verdict};
+use crate::transaction::round;
 use crate::{Identity, Malformed, Replies, Reply, ReplyError, Role};
 
 /// The estimated memory of an entry without its replies.
 const ENTRY_BYTES: usize = 160;
 
-/// The session, whether it is a blocking request, and the number.
+/// The session, whether it is a blocking request, and the number. Rounds have sessions of their own.
 type Key = (u128, bool, u64);
 
 fn key_of(identity: &Identity) -> Key {
-    (identity.session, identity.role != Role::Writes, identity.number)
+    (identity.session, matches!(identity.role, Role::Attempt | Role::Inquiry), identity.number)
 }
 
 const fn value_bytes(reply: Reply<'_>) -> usize {
@@ -89,6 +90,8 @@ pub(super) struct ReplyCache {
     /// The stored entry that answers the next commands of the current duplicate.
     recalled: Option<Entry>,
     missing: Missing,
+    /// The timestamp of the last batch that has resolved its round.
+    resolving: Timestamp,
     bytes: usize,
     pub bytes_max: usize,
     /// The bytes of the values that this run has sent.
@@ -103,6 +106,7 @@ impl ReplyCache {
             stored: StoredReplies::default(),
             recalled: None,
             missing: decode_missing(flushed).unwrap_or_else(|_| sessions.attempted().collect()),
+            resolving: Timestamp::ZERO,
             bytes: 0,
             bytes_max: REPLY_CACHE_BYTES_MAX,
             sent_bytes: 0,
@@ -117,7 +121,17 @@ impl ReplyCache {
         if item.number == 0 {
             self.recalled = None;
         }
-        match (store.state.sessions.judge(&identity, base, item.env.time_ms), item.to) {
+        let verdict = match identity.role {
+            Role::Round if base == self.resolving => Verdict::Execute,
+            Role::Round if store.state.resolve_round(&round::id_of(&identity), item.decision(data), base) => {
+                self.resolving = base;
+                store.state.sessions.prolong(&identity, item.env.time_ms);
+                Verdict::Execute
+            }
+            Role::Round => Verdict::Recall,
+            _ => store.state.sessions.judge(&identity, base, item.env.time_ms),
+        };
+        match (verdict, item.to) {
             (Verdict::Execute, _) => {
                 if item.number == 0 {
                     self.drop_unneeded(store, &identity, item);
@@ -126,7 +140,7 @@ impl ReplyCache {
             }
             (_, None) => {}
             (Verdict::Refuse(error), Some(to)) => out.reply(to, Reply::Error(error)),
-            (Verdict::Recall, Some(to)) if identity.role == Role::Writes && item.is_blank(data) => {
+            (Verdict::Recall, Some(to)) if !key_of(&identity).1 && item.is_blank(data) => {
                 out.reply(to, Reply::Int(0))
             }
             (Verdict::Recall, Some(_)) => return self.recall(store, &identity, item, out),
@@ -185,7 +199,7 @@ impl ReplyCache {
         }
         let (session, earlier) = (identity.session, identity.number.saturating_sub(identity.distance.into()));
         let received = match identity.role {
-            Role::Writes => (session, false, 0)..(session, false, earlier),
+            Role::Writes | Role::Round => (session, false, 0)..(session, false, earlier),
             Role::Attempt if identity.distance > 0 => (session, true, earlier)..(session, true, earlier + 1),
             Role::Attempt | Role::Inquiry => return,
         };

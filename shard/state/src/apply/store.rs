@@ -347,6 +347,14 @@ impl Store {
         env: &Env,
         answer: impl FnOnce(Reply<'_>),
     ) -> Result<Performed, HaltCause> {
+        if let Program::Operation(operation) = program
+            && operation.is_round_record()
+            && let Some(message) = operation.transaction_message()
+            && let Some(standing) = self.state.apply_round_record(message, env.at)
+        {
+            answer(Reply::Bulk(&standing.encode()));
+            return Ok(Performed::Done);
+        }
         if let Some(redirect) = self.redirect(&program, only_key) {
             answer(redirect);
             return Ok(Performed::Done);

@@ -150,8 +150,8 @@ pub struct Header {
     pub count: u32,
     /// What the owner stamped.
     pub stamp: Stamp,
-    /// The trace that the batch belongs to, or 0.
-    pub trace_id: u128,
+    /// The [decision](crate::transaction::round::Vote) of the round that the batch resolves, or 0.
+    pub decision: u128,
     /// Where replies go.
     pub origin: Origin,
     /// Not to be executed after this `time_ms`; 0: no deadline.
@@ -193,7 +193,7 @@ fields! {
     range_version: u64 = 32;
     base: u64 = 40;
     time_ms: u64 = 48;
-    trace_id: u128 = 56;
+    decision: u128 = 56;
     node: u64 = 72;
     core: u16 = 80;
     slot: u32 = 84;
@@ -244,7 +244,7 @@ impl Header {
         put!(out, keyspace_kind, self.keyspace.kind);
         put!(out, keyspace_id, self.keyspace.id);
         put!(out, count, self.count);
-        put!(out, trace_id, self.trace_id);
+        put!(out, decision, self.decision);
         put!(out, node, self.origin.node.0);
         put!(out, core, self.origin.core.0);
         put!(out, slot, self.origin.slot);
@@ -277,7 +277,7 @@ impl Header {
         known("exec level", header.exec_level.into(), 1..=EXEC_LEVEL.into())?;
         known("flags", header.flags.into(), 0..=0)?;
         known("key id", header.key_id.into(), 0..=0)?;
-        known("role", get!(bytes, role).into(), 0..=crate::Role::Inquiry as u64)?;
+        known("role", get!(bytes, role).into(), 0..=crate::Role::Round as u64)?;
         Ok(header)
     }
 
@@ -298,7 +298,7 @@ impl Header {
                 range: RangeId(get!(bytes, range)),
                 range_version: get!(bytes, range_version),
             },
-            trace_id: get!(bytes, trace_id),
+            decision: get!(bytes, decision),
             origin: Origin {
                 node: NodeId(get!(bytes, node)),
                 core: CoreId(get!(bytes, core)),

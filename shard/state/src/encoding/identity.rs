@@ -13,13 +13,15 @@ pub enum Role {
     /// Ends the attempts up to this number, and executes nothing. The reply is that of the attempt
     /// that succeeded, or OK if none did.
     Inquiry,
+    /// The part of a [round](crate::transaction::round). The group executes it if it has prepared that round.
+    Round,
 }
 
 impl Role {
     /// The role with this code, if there is one.
     #[must_use]
     pub fn decode(code: u8) -> Option<Self> {
-        [Self::Writes, Self::Attempt, Self::Inquiry].get(usize::from(code)).copied()
+        [Self::Writes, Self::Attempt, Self::Inquiry, Self::Round].get(usize::from(code)).copied()
     }
 }
 
@@ -34,9 +36,9 @@ pub struct Identity {
     pub number: u64,
     /// Of writes: the session's oldest unanswered batch is this many numbers earlier. Unless it is 0,
     /// the batch is executed only after its predecessor. Of an attempt: the session has received the
-    /// reply to the request this many numbers earlier.
+    /// reply to the request this many numbers earlier. Of a round: as of writes, but without an order.
     pub distance: u32,
-    /// The oracle's time after which the group refuses the batch, and may forget it.
+    /// The oracle's time after which the group refuses the batch, and may forget it. It never refuses a round.
     pub deadline_ms: u64,
 }
 

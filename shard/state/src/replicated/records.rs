@@ -1,5 +1,5 @@
-//! The transactions in a group's replicated state: those that it has prepared as a secondary, and
-//! those that it has decided as the primary.
+//! The transactions in a group's replicated state: those that it has prepared as a secondary, those that
+//! it has decided as the primary, and its parts of rounds.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use pinion_lsm::Timestamp;
 use pinion_wal::GroupId;
 
 use super::put_count;
+use super::rounds::RoundRecord;
 use crate::Malformed;
 use crate::encoding::take_array;
 
@@ -33,6 +34,19 @@ pub enum RecordState {
         /// The groups that may not know yet.
         secondaries: Vec<GroupId>,
     },
+    /// The group has a part of a round.
+    Round(RoundRecord),
+}
+
+impl RecordState {
+    /// Whether the group holds locks or intents for it.
+    pub const fn is_prepared(&self) -> bool {
+        match self {
+            Self::Prepared { .. } => true,
+            Self::Committed { .. } => false,
+            Self::Round(round) => round.is_open(),
+        }
+    }
 }
 
 /// A transaction that a group has not finished with.
@@ -69,8 +83,9 @@ pub struct Records {
     pub staged: BTreeMap<TransactionId, Vec<GroupId>>,
 }
 
-/// No flag has this value.
+/// No flag has these values.
 const STAGED: u8 = 2;
+const ROUND: u8 = 3;
 
 pub(crate) fn group_id(number: u64) -> GroupId {
     GroupId(u32::try_from(number).unwrap_or(u32::MAX))
@@ -90,26 +105,34 @@ impl Records {
             Update::Remove { ids, is_awaited } => {
                 for id in ids {
                     self.staged.remove(&id);
-                    if let (Some(RecordState::Committed { at, .. }), true) =
-                        (self.open.remove(&id), is_awaited)
-                    {
-                        self.forgotten = self.forgotten.max(at);
-                    }
+                    let at = match self.open.remove(&id) {
+                        Some(RecordState::Committed { at, .. }) if is_awaited => at,
+                        Some(RecordState::Round(round)) if is_awaited => round.vote.stamp,
+                        _ => continue,
+                    };
+                    self.forgotten = self.forgotten.max(at);
                 }
             }
         }
     }
 
     pub fn is_prepared(&self, id: &TransactionId) -> bool {
-        matches!(self.open.get(id), Some(RecordState::Prepared { .. }))
+        self.open.get(id).is_some_and(RecordState::is_prepared)
     }
 
     /// Each record has its id, whether it is committed, the primary or the commit timestamp, the time,
     /// and an optional list of positions or groups. A staged one has [`STAGED`] and its secondaries after its id.
+    /// That of a round has [`ROUND`] and its own encoding there.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_words(out, &[self.forgotten.0, self.open.len() as u64]);
         for (id, record_state) in &self.open {
+            out.extend_from_slice(id);
             let (is_committed, words, list) = match record_state {
+                RecordState::Round(round) => {
+                    out.push(ROUND);
+                    round.encode(out);
+                    continue;
+                }
                 RecordState::Prepared { primary, positions, time_ms } => {
                     (false, [primary.0.into(), *time_ms], positions.clone())
                 }
@@ -117,7 +140,6 @@ impl Records {
                     (true, [at.0, 0], Some(secondaries.iter().map(|group| group.0.into()).collect()))
                 }
             };
-            out.extend_from_slice(id);
             if let Some(secondaries) = self.staged.get(id) {
                 out.push(STAGED);
                 put_count(out, secondaries.len());
@@ -137,6 +159,11 @@ impl Records {
         let mut records = Self { forgotten: Timestamp(take_word(input)?), ..Self::default() };
         for _ in 0..take_word(input)? {
             let id = take_array(input)?;
+            if let [ROUND, rest @ ..] = *input {
+                *input = rest;
+                records.open.insert(id, RecordState::Round(RoundRecord::decode(input)?));
+                continue;
+            }
             if let [STAGED, rest @ ..] = *input {
                 *input = rest;
                 records.staged.insert(id, take_list(input)?.into_iter().map(group_id).collect());
@@ -185,11 +212,20 @@ mod tests {
         let prepared = |positions| RecordState::Prepared { primary: GroupId(17), positions, time_ms: 5 };
         let committed = |at| RecordState::Committed { at: Timestamp(at), secondaries: vec![GroupId(18)] };
         let mut records = Records::default();
-        let all = [prepared(None), prepared(Some(vec![7, 8])), committed(30), committed(40), committed(50)];
+        let round = RecordState::Round(RoundRecord {
+            groups: vec![GroupId(17), GroupId(18)],
+            started: Timestamp(3),
+            vote: super::super::rounds::Vote { stamp: Timestamp(9), dropped: 6 },
+            progress: super::super::rounds::Progress::Decided,
+            batch: b"batch"[..].into(),
+            windows: [0, 2][..].into(),
+        });
+        let all =
+            [prepared(None), prepared(Some(vec![7, 8])), committed(30), committed(40), committed(50), round];
         (0..).zip(all).for_each(|(n, record_state)| records.update(Update::Insert([n; 24], record_state)));
         records.update(Update::Remove { ids: vec![[2; 24]], is_awaited: true });
         records.update(Update::Remove { ids: vec![[3; 24]], is_awaited: false });
-        assert_eq!((records.open.len(), records.forgotten), (3, Timestamp(30)));
+        assert_eq!((records.open.len(), records.forgotten), (4, Timestamp(30)));
         let mut bytes = Vec::new();
         records.encode(&mut bytes);
         assert_eq!(Records::decode(&mut &bytes[..]), Ok(records));

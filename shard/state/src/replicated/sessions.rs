@@ -94,6 +94,7 @@ impl Sessions {
             Role::Attempt if number <= session.fenced => return Verdict::Refuse(ReplyError::TryAgain),
             Role::Attempt => session.attempted = session.attempted.max(number),
             Role::Inquiry => session.fenced = session.fenced.max(number),
+            Role::Round => unreachable!("the record of a round decides about its batch"),
         }
         session.deadline_ms = session.deadline_ms.max(deadline_ms);
         if self.by_id.insert(id, session).is_none() {
@@ -104,6 +105,16 @@ impl Sessions {
         }
         self.executing = base;
         Verdict::Execute
+    }
+
+    /// Keeps the session of a round, and so its replies, until the deadline of that round.
+    pub fn prolong(&mut self, identity: &Identity, time_ms: u64) {
+        let is_new = !self.contains(identity.session);
+        let session = self.by_id.entry(identity.session).or_default();
+        session.deadline_ms = session.deadline_ms.max(identity.deadline_ms);
+        if is_new {
+            self.make_room(identity.session, time_ms);
+        }
     }
 
     /// Forgets the expired sessions. If the table is still too large, evicts the one that expires first.

@@ -10,7 +10,7 @@ use pinion_wal::GroupId;
 
 use super::commit::{resolve, unresolved};
 use super::{Link, Open, RecordState, TransactionId};
-use crate::limits::{DECISION_KEPT_MS, PREPARED_TIMEOUT_MS, RECOVERY_LOOK_MS};
+use crate::limits::{DECISION_KEPT_MS, PREPARED_TIMEOUT_MS, RECOVERY_LOOK_MS, ROUND_TIMEOUT_MS};
 use crate::operation::Sequence;
 use crate::operation::transaction::{Forget, Outcome, Verdict};
 
@@ -34,8 +34,12 @@ impl Recovery {
         let (now, earlier) = (link.now(), std::mem::take(&mut self.due));
         self.next_look = now.plus_millis(RECOVERY_LOOK_MS);
         for open in open {
-            let is_prepared = matches!(open.record_state, RecordState::Prepared { .. });
-            let later = now.plus_millis(if is_prepared { PREPARED_TIMEOUT_MS } else { DECISION_KEPT_MS });
+            let is_prepared = open.record_state.is_prepared();
+            let later = now.plus_millis(match open.record_state {
+                _ if !is_prepared => DECISION_KEPT_MS,
+                RecordState::Round(_) => ROUND_TIMEOUT_MS,
+                _ => PREPARED_TIMEOUT_MS,
+            });
             let due = earlier.get(&(open.group, open.id, is_prepared)).copied().unwrap_or(later);
             self.due.insert((open.group, open.id, is_prepared), if due <= now { later } else { due });
             if due <= now {
@@ -47,6 +51,7 @@ impl Recovery {
 
 async fn recover(link: Link, Open { group, id, record_state }: Open) {
     match record_state {
+        RecordState::Round(record) => super::round::recover(&link, &id, group, record).await,
         RecordState::Prepared { primary, .. } if primary == group => {
             super::staged::recover(&link, &id, group).await
         }

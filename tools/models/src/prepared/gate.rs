@@ -27,6 +27,8 @@ pub struct Claim {
     pub stage: Stage,
     /// The claims that a read found at its arrival, as [`Holder::number`]s.
     pub awaited: Set,
+    /// Whether it is a lone window that has taken a stamp.
+    pub has_stamp: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -64,7 +66,7 @@ impl Holder {
 
 impl Claim {
     pub const fn new(holder: Holder, access: Access) -> Self {
-        Self { holder, access, stage: Stage::Waiting, awaited: Set::EMPTY }
+        Self { holder, access, stage: Stage::Waiting, awaited: Set::EMPTY, has_stamp: false }
     }
 }
 
@@ -91,7 +93,8 @@ impl Group {
     }
 
     pub fn issue_stamp(&mut self, holder: Holder) {
-        self.claim(holder).expect("the claim exists").stage = Stage::Issued(NEWEST_STAMP);
+        let claim = self.claim(holder).expect("the claim exists");
+        (claim.stage, claim.has_stamp) = (Stage::Issued(NEWEST_STAMP), !holder.is_intent());
     }
 
     pub fn hear_stamp(&mut self, holder: Holder) {
@@ -219,15 +222,12 @@ impl Prepared {
 
     /// The claims whose writes a read of these keys must see.
     ///
-    /// An intent may be ordered after a write that is not applied. Other groups can reveal that order, so a
-    /// read waits for such writes while its group has any intent.
+    /// An intent may be ordered after a stamped write that is not applied, and other groups can reveal that order.
+    /// Any other write precedes the `Prepare` in the log.
     pub(super) fn awaited(&self, group: &Group, access: Access, sees_intents: bool) -> Set {
-        let has_intents = group.claims.iter().any(|claim| claim.holder.is_intent());
         let is_awaited = |claim: &&Claim| match claim.holder {
             Holder::Round(_) => sees_intents,
-            Holder::Lone(_) => {
-                has_intents && claim.stage != Stage::Waiting && !self.has(Bug::ReadPassesUnappliedWrite)
-            }
+            Holder::Lone(_) => claim.has_stamp && !self.has(Bug::ReadPassesUnappliedWrite),
             Holder::Lock(_) => claim.stage == Stage::Logged,
             Holder::Read(_) | Holder::Fence => false,
         };

@@ -34,11 +34,24 @@ struct Key {
 enum Form {
     Plain,
     Mget,
+    /// SET, or MSET of several keys.
     Mset,
     Multi,
     Script,
     /// A MULTI block that reads the final state.
     Audit,
+}
+
+/// The operations from which one is drawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mix {
+    Any,
+    /// Single commands.
+    Plain,
+    /// Single commands on one key, of one kind.
+    Appends,
+    Reads,
+    Creations,
 }
 
 pub(super) struct Append {
@@ -125,11 +138,18 @@ impl Append {
         }
     }
 
-    /// Begins a random operation. A plain one is a single command.
-    pub fn draw_call(&mut self, rng: &mut fastrand::Rng, is_plain: bool, now: u64) -> Call {
-        let count = rng.usize(2..=4);
+    /// Begins a random operation.
+    pub fn draw_call(&mut self, rng: &mut fastrand::Rng, mix: Mix, now: u64) -> Call {
+        let count = if mix == Mix::Creations { 1 } else { rng.usize(2..=4) };
+        let kinds = match mix {
+            Mix::Any => 0..32,
+            Mix::Plain => 0..14,
+            Mix::Appends => 0..6,
+            Mix::Reads => 6..10,
+            Mix::Creations => 13..14,
+        };
         let block = if rng.u8(..4) == 0 { Form::Script } else { Form::Multi };
-        let (form, steps) = match rng.u8(..if is_plain { 14 } else { 32 }) {
+        let (form, steps) = match rng.u8(kinds) {
             0..6 => (Form::Plain, vec![self.draw_step(rng, true)]),
             6..10 => (Form::Plain, vec![self.draw_step(rng, false)]),
             10..13 => {
@@ -164,6 +184,7 @@ impl Append {
             Form::Script => script(commands),
             Form::Plain => requests(commands),
             Form::Mget => requests([format!("MGET {}", arguments())]),
+            Form::Mset if steps.len() == 1 => requests([format!("SET {}", arguments())]),
             Form::Mset => requests([format!("MSET {}", arguments())]),
             Form::Multi | Form::Audit => multi(commands),
         };
@@ -198,7 +219,7 @@ impl Key {
 
 impl Model for Append {
     fn begin(&mut self, rng: &mut fastrand::Rng, now: u64) -> Call {
-        self.draw_call(rng, false, now)
+        self.draw_call(rng, Mix::Any, now)
     }
 
     fn audit(&mut self, now: u64) -> Option<Call> {

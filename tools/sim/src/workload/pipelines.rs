@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use pinion_protocol::resp::reply::Value;
 
-use super::append::Append;
+use super::append::{Append, Mix};
 use super::{Call, Model, Resumed, Status, requests};
 use crate::Counts;
 
@@ -18,13 +18,20 @@ const OPERATIONS_MAX: usize = 24;
 
 pub(super) struct Pipelines {
     operations: Append,
+    /// How many of 8 pipelines consist of runs of writes and runs of reads. Those need no locks, and the others make
+    /// rounds drop windows.
+    runs_share: u8,
     /// The parts of each pipeline, by the id of its first operation.
     parts: BTreeMap<usize, Vec<(usize, Range<usize>)>>,
 }
 
 impl Pipelines {
     pub fn new(rng: &mut fastrand::Rng) -> Self {
-        Self { operations: Append::new("pipeline", rng), parts: BTreeMap::new() }
+        Self {
+            operations: Append::new("pipeline", rng),
+            runs_share: [2, 6, 8, 8][rng.usize(..4)],
+            parts: BTreeMap::new(),
+        }
     }
 }
 
@@ -33,10 +40,13 @@ impl Model for Pipelines {
         let (reads_leaders, is_long) = (rng.u8(..4) > 0, rng.u8(..4) == 0);
         let mode = if reads_leaders { "PINION READS LEADER" } else { "PINION READS REPLICA" };
         let (mut all, mut parts) = (requests(["PINION ORDER STRICT", mode]), Vec::new());
-        // Plain commands take the paths that need no locks.
-        let is_plain = rng.bool();
+        let (has_runs, mut mix) =
+            (rng.u8(..8) < self.runs_share, if rng.bool() { Mix::Plain } else { Mix::Any });
         for _ in 0..rng.usize(if is_long { LONG_OPERATIONS..OPERATIONS_MAX } else { 2..5 }) {
-            let Call { id, requests } = self.operations.draw_call(rng, is_plain, now);
+            if has_runs && (parts.is_empty() || rng.u8(..6) == 0) {
+                mix = [Mix::Appends, Mix::Appends, Mix::Reads, Mix::Reads, Mix::Creations][rng.usize(..5)];
+            }
+            let Call { id, requests } = self.operations.draw_call(rng, mix, now);
             if !parts.is_empty() {
                 self.operations.follow_previous(id, reads_leaders);
             }

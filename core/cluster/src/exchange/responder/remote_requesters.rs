@@ -45,18 +45,23 @@ impl RemoteRequesters {
             self.answered.push((to.core, to.slot));
         }
         let is_element = self.last.replace(to) == Some(to);
-        let known = self.outgoing.iter().rposition(|(remote_requester, _)| *remote_requester == to.core);
-        let known = known.filter(|&at| is_element || self.outgoing[at].1.len() < PACKET_BYTES_SOFT_MAX);
-        let at = known.unwrap_or_else(|| {
-            self.outgoing.push((to.core, Vec::new()));
-            self.outgoing.len() - 1
-        });
-        let items = &mut self.outgoing[at].1;
+        let items = self.packet(to.core, is_element);
         let before = items.len();
         message::put_reply(items, to.slot, to.index, reply);
         let bytes = items.len() - before;
         self.room = self.room.saturating_sub(bytes);
         bytes
+    }
+
+    /// The packet for the next item to a remote requester.
+    pub fn packet(&mut self, core: CoreId, is_element: bool) -> &mut Vec<u8> {
+        let known = self.outgoing.iter().rposition(|(remote_requester, _)| *remote_requester == core);
+        let known = known.filter(|&at| is_element || self.outgoing[at].1.len() < PACKET_BYTES_SOFT_MAX);
+        let at = known.unwrap_or_else(|| {
+            self.outgoing.push((core, Vec::new()));
+            self.outgoing.len() - 1
+        });
+        &mut self.outgoing[at].1
     }
 }
 

@@ -148,7 +148,7 @@ impl<C: Collector> Context<'_, C> {
         }
     }
 
-    pub(super) fn destination_of(&mut self, group: GroupId) -> usize {
+    pub(in crate::exchange) fn destination_of(&mut self, group: GroupId) -> usize {
         self.state.destination(self.cluster, self.cluster.routes.of_group(group))
     }
 }

@@ -25,6 +25,12 @@ const fn is_lasting(error: ReplyError) -> bool {
     matches!(error, NoSpace | ReadOnly | Poisoned | Damaged | NoClock | TablesDamaged)
 }
 
+/// Whether an error is no result of a command, so that another copy of its batch may get a different reply.
+pub const fn is_failure(error: ReplyError) -> bool {
+    use ReplyError::{DeadlinePassed, Overloaded, TryAgain, Unknown};
+    matches!(error, TryAgain | Overloaded | Unknown | DeadlinePassed) || is_lasting(error)
+}
+
 pub(super) struct KeptBatch<W> {
     number: u64,
     pub flight: u32,
@@ -229,9 +235,7 @@ impl<W: Recipient> Retries<W> {
                 stream.is_locked_out = true;
                 Some(ReplyError::TryAgain)
             }
-            Reply::Error(error @ (ReplyError::TryAgain | ReplyError::Overloaded)) => Some(error),
-            Reply::Error(error @ (ReplyError::Unknown | ReplyError::DeadlinePassed)) => Some(error),
-            Reply::Error(error) if is_lasting(error) => Some(error),
+            Reply::Error(error) if is_failure(error) => Some(error),
             _ => None,
         };
         let is_busy =

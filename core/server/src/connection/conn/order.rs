@@ -13,6 +13,8 @@ const FAILURE_KEPT_MS: u64 = 1_000;
 /// A failed pipeline has ended once less than [`QUIET_BYTES`] have arrived in this many milliseconds.
 const QUIET_MS: u64 = 50;
 const QUIET_BYTES: usize = 4 << 10;
+/// A pipeline whose runs of reads and of writes have fewer commands on average goes on as jobs.
+const SHORT_RUN_COMMANDS: u8 = 4;
 
 /// Consecutive commands of one run may be outstanding together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,6 +26,10 @@ pub enum Run {
     Throttled,
     /// Direct reads, and writes in rounds. Each has its place in the order of this core's log when it begins.
     Local,
+    /// The writes of a window, which take effect together.
+    Window,
+    /// Validated reads.
+    Reads,
     /// Plain commands with this name in the relaxed mode, which all write or all read. Each group keeps their order.
     Relaxed(Label, bool),
     /// Reads in a replica read mode, which keeps the order per key.
@@ -60,6 +66,12 @@ pub struct Order {
     pub is_batching: bool,
     /// The last local command that may still fail for the size of its data. No write overlaps with it.
     pub open_ended: Option<SequenceNumber>,
+    /// Its pipelined writes avoid the rounds of this core's log until so many in a row have been for that log.
+    pub spread_writes: u8,
+    /// It rises with each wait between a window and validated reads, and falls with each of their commands.
+    choppiness: u8,
+    /// Whether a command has failed since the last window began.
+    pub has_failed_window: bool,
     pub failed: Failed,
     last_failure: Failure,
     /// When the failed pipeline ends, unless more of it arrives. `None` while nothing has followed the failure.
@@ -84,6 +96,25 @@ impl Order {
     #[inline]
     pub fn is_active(&self) -> bool {
         self.has_waited || self.is_batching || self.failed != Failed::None
+    }
+
+    /// Notes that a command of `next` waits for the earlier ones. Jobs are faster than many short runs.
+    pub fn note_wait(&mut self, next: Run) {
+        self.has_waited = match (self.run, next) {
+            (Run::Throttled, _) | (_, Run::Throttled) => false,
+            (_, Run::Window | Run::Reads) => {
+                self.choppiness = (self.choppiness + SHORT_RUN_COMMANDS).min(6 * SHORT_RUN_COMMANDS);
+                self.choppiness >= 4 * SHORT_RUN_COMMANDS
+            }
+            _ => true,
+        };
+    }
+
+    /// Notes that a command of `run` begins.
+    #[inline]
+    pub const fn begin(&mut self, run: Run) {
+        self.run = run;
+        self.choppiness = self.choppiness.saturating_sub(matches!(run, Run::Window | Run::Reads) as u8);
     }
 
     /// Notes a command of `run` that follows a failure. Returns whether it must not write.
@@ -145,6 +176,7 @@ impl Connection {
     /// delete what it should have returned.
     #[cold]
     pub(crate) fn note_outage(&mut self, label: Label, place: SequenceNumber) {
+        self.order.has_failed_window = true;
         let Order { run, failed, last_failure, later_bytes, .. } = &mut self.order;
         *later_bytes += usize::from(*failed != Failed::None);
         // Behind a fence, jobs of other runs may have followed.

@@ -1,10 +1,12 @@
 //! Connects the router to the exchange.
 
 use pinion_cluster::exchange::flight::Flights;
+use pinion_cluster::exchange::prepared::Rounds;
 use pinion_cluster::exchange::{Collector, Responder, message};
 use pinion_metrics::counters::Counters;
 use pinion_runtime::ConnId;
-use pinion_state::{Reply, ReplyError, ReplyTo};
+use pinion_state::operation::Operation;
+use pinion_state::{Keyspace, Reply, ReplyError, ReplyTo};
 
 use super::{ReplyRouter, Waiter};
 use crate::connection::conn::Way;
@@ -19,6 +21,20 @@ impl Collector for ReplyRouter {
     #[inline]
     fn in_flight(&mut self) -> (&mut Flights<Waiter>, &mut Responder) {
         (&mut self.flights, &mut self.responder)
+    }
+
+    #[inline]
+    fn rounds(&mut self) -> (&mut Rounds<Waiter>, &mut Flights<Waiter>) {
+        (&mut self.rounds, &mut self.flights)
+    }
+
+    fn return_command(&mut self, flight: u32, index: u32, keyspace: Keyspace, operation: Operation<'_>) {
+        let waiter = self.flights.answer(flight, index);
+        self.keep_step(waiter, flight, keyspace, operation);
+    }
+
+    fn note_changed(&mut self, changed: message::Changed) {
+        self.take_changed(changed);
     }
 
     #[inline]

@@ -4,16 +4,20 @@
 //! A group that returns one request of a connection returns all its later ones too, because they carry
 //! the same epoch. The connection sends nothing new meanwhile. So its order holds if each request runs
 //! again only when all earlier ones are answered, or run again with it.
+//!
+//! The writes of a window that its round has not executed come back too. They run *stepwise*, each after the reply to the
+//! one before. As jobs they would take locks, and those would make later rounds drop their windows in turn.
 
 use std::collections::BTreeMap;
 
 use pinion_io::{Mono, planted};
 use pinion_runtime::ConnId;
-use pinion_state::operation::OperationBuf;
+use pinion_state::operation::{Operation, OperationBuf};
 use pinion_state::{Displaced, Keyspace, Reply, ReplyError};
 
 use super::{ReplyRouter, SequenceNumber, Step, Waiter};
 use crate::connection::conn::Way;
+use crate::connection::conn::order::EARLIER_COMMAND_FAILED;
 
 /// A read of many pages begins again after this pause, in milliseconds.
 const PAUSE_MS: u64 = 5;
@@ -22,6 +26,8 @@ const PAUSE_MS: u64 = 5;
 pub(crate) enum Rerun {
     /// It becomes a job of the coordinator, which takes any keys and keeps the order of a connection.
     Job { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf },
+    /// It goes to its group as a plain write.
+    Step { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf },
     /// A read of many pages begins anew. Its flight is still held.
     Pages { gathering: u32, flight: u32 },
 }
@@ -50,6 +56,22 @@ impl ReplyRouter {
             _ => return self.finish(waiter, flight, Reply::Error(Displaced::REFUSAL)),
         };
         let rerun = Rerun::Job { waiter, keyspace: request.keyspace, operation: request.operation.into() };
+        self.keep_displaced(conn, Entry { place, flight, rerun, not_before: Some(Mono(0)) });
+    }
+
+    /// Takes a write of a window that was dropped or refused.
+    pub(super) fn keep_step(
+        &mut self,
+        waiter: Waiter,
+        flight: u32,
+        keyspace: Keyspace,
+        operation: Operation<'_>,
+    ) {
+        let Waiter::Conn { conn, place, .. } = waiter else {
+            unreachable!("a window has the commands of a connection")
+        };
+        self.counters.stepwise_writes += 1;
+        let rerun = Rerun::Step { waiter, keyspace, operation: operation.into() };
         self.keep_displaced(conn, Entry { place, flight, rerun, not_before: Some(Mono(0)) });
     }
 
@@ -88,9 +110,18 @@ impl ReplyRouter {
         let mut reruns = Vec::new();
         for (conn, mut entries) in std::mem::take(&mut self.displaced.0) {
             let count = self.count_runnable(conn, &mut entries, now);
-            for Entry { flight, rerun, .. } in entries.drain(..count) {
-                if let Rerun::Job { .. } = rerun {
-                    self.flights.release(flight);
+            let may_step =
+                self.conns.get(conn).is_some_and(|it| !it.ring.is_abandoned() && !it.order.has_failed_window);
+            for Entry { place, flight, rerun, .. } in entries.drain(..count) {
+                match rerun {
+                    Rerun::Step { .. } if !may_step && !planted::is("failed-write-ignored") => {
+                        self.fill_counted(conn, place, flight, |encoder| {
+                            encoder.error(EARLIER_COMMAND_FAILED.as_bytes())
+                        });
+                        continue;
+                    }
+                    Rerun::Job { .. } | Rerun::Step { .. } => self.flights.release(flight),
+                    Rerun::Pages { .. } => {}
                 }
                 reruns.push((conn, rerun));
             }
@@ -109,7 +140,10 @@ impl ReplyRouter {
             let parts = entries[count..].iter().take_while(|entry| entry.place == place).count();
             match entries.get_mut(count).filter(|_| parts > 0) {
                 Some(Entry { rerun: Rerun::Job { .. }, .. }) => count += parts,
-                // Pages do not keep their order with jobs.
+                Some(Entry { rerun: Rerun::Step { .. }, .. }) if connection.order.has_failed_window => {
+                    count += parts
+                }
+                // Steps and pages do not keep their order with jobs.
                 Some(Entry { not_before, .. }) if count == 0 => {
                     return usize::from(*not_before.get_or_insert(now.plus_millis(PAUSE_MS)) <= now);
                 }

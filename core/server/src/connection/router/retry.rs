@@ -7,6 +7,14 @@ use pinion_state::{Displaced, Reply, ReplyError};
 use super::{Open, ReplyRouter, SHORT_REPLY_BYTES, Waiter};
 use crate::connection::conn::Way;
 
+/// Whether a read has failed, has come back, or will be streamed.
+#[inline]
+fn is_no_result(reply: Reply<'_>) -> bool {
+    use ReplyError::{Locked, Moved, Overloaded, TryAgain, Unknown};
+    matches!(reply, Reply::Error(TryAgain | Locked | Moved { .. } | Overloaded | Unknown))
+        || Displaced::of(reply).is_some()
+}
+
 impl ReplyRouter {
     /// The connection of a write whose reply does not fit in memory, if its group can repeat that reply.
     fn lacks_room(&mut self, flight: u32, waiter: Waiter, reply: Reply<'_>) -> Option<ConnId> {
@@ -14,7 +22,10 @@ impl ReplyRouter {
         if value.len() <= SHORT_REPLY_BYTES || Returned::is(reply) {
             return None;
         }
-        let has_batch = self.flights.retries().is_some_and(|retries| retries.has_batch(flight));
+        let has_batch = self
+            .flights
+            .retries()
+            .is_some_and(|retries| retries.has_batch(flight) || self.rounds.is_resolve(flight));
         let (conn, place) = match waiter {
             Waiter::Parked { conn, place, role: Some(_), .. } => (conn, place),
             Waiter::Conn { conn, place, .. } if has_batch => (conn, place),
@@ -47,6 +58,10 @@ impl ReplyRouter {
     /// Lets a read whose reply did not fit run again as a job, which waits for memory. Returns false if it cannot.
     #[cold]
     pub(super) fn rerun_read(&mut self, flight: u32, index: u32, waiter: Waiter) -> bool {
+        if self.fail_validated((flight, index), waiter) {
+            self.throttle(waiter);
+            return true;
+        }
         let Some(conn) = self.conn_of(waiter) else { return false };
         // A read of many pages begins anew, and may be too large by itself.
         let is_rerun = self.conns.get(conn).is_some_and(|it| !it.is_gone())
@@ -68,6 +83,14 @@ impl ReplyRouter {
         }
     }
 
+    /// Returns true if the request is sent again, or if its reply has no recipient.
+    #[inline]
+    fn screen(&mut self, (flight, index): (u32, u32), waiter: Waiter, reply: Reply<'_>) -> bool {
+        self.rounds.screen(flight, (index, waiter), reply)
+            || self.flights.screen(flight, index, waiter, reply)
+            || is_no_result(reply) && self.fail_validated((flight, index), waiter)
+    }
+
     /// Returns true if `waiter` does not get this reply. The elements of an array are then dropped too.
     #[inline(never)]
     pub(super) fn drop_for_retry(
@@ -86,13 +109,14 @@ impl ReplyRouter {
             // If the client has stopped reading, the retries take the reply as delivered, and do not ask for it again.
             let has_stopped =
                 self.conns.get(conn).is_some_and(|it| it.unsent_bytes > 0 && retries.is_overdue(it.taken_at));
-            if !self.flights.screen(flight, index, waiter, if has_stopped { reply } else { lost }) {
+            self.rounds.note_dropped_reply(flight);
+            if !self.screen((flight, index), waiter, if has_stopped { reply } else { lost }) {
                 self.finish(waiter, flight, lost);
             }
             return true;
         }
         let link = self.flights.link_of(flight);
-        if !self.flights.screen(flight, index, waiter, reply) {
+        if !self.screen((flight, index), waiter, reply) {
             return self.lacks_room_for_read(flight, waiter, reply) && self.rerun_read(flight, index, waiter);
         }
         self.note_retry(waiter);

@@ -99,6 +99,16 @@ operations! {
     read 22 AwaitLocks { positions: Option<Sequence<'a, u64>>, is_shared: bool } => unanswered;
     /// Follows a `Lock`, and lets it end the old locks on single keys of transactions that still run.
     read 23 Preempt { id: &'a TransactionId } => unanswered;
+    /// Prepares the part of a [round](crate::transaction::round) in one group, and replies with its standing.
+    /// `windows` has the window of each command, and `keys` the position and the window of each key. The
+    /// gate fills in `dropped`. This and the next message need feature level 3.
+    write 24 Intend {
+        id: &'a TransactionId, started: u64, dropped: u64,
+        groups: &'a [u8], windows: &'a [u8], keys: &'a [u8], batch: &'a [u8],
+    } => unanswered;
+    /// Replies with the standing of a round. A prepared one first aborts if `aborts` is set, or is decided if
+    /// there is a `commit`: the stamp and the dropped windows. One that has no record is barred.
+    write 25 Settle { id: &'a TransactionId, started: u64, aborts: bool, commit: Option<(u64, u64)> } => unanswered;
 }
 
 impl<'a> Operation<'a> {
@@ -107,6 +117,12 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub fn is_transaction_message(&self) -> bool {
         self.0[0] == FAMILY
+    }
+
+    /// Whether it is an `Intend` or a `Settle`.
+    #[inline]
+    pub(crate) fn is_round_record(&self) -> bool {
+        [Intend::OPCODE, Settle::OPCODE].iter().any(|opcode| self.0.starts_with(opcode))
     }
 
     /// Whether [`crate::snapshot`] answers it.

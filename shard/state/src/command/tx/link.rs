@@ -25,6 +25,7 @@ use crate::membership::members::Level;
 use crate::operation::transaction::{Decoded, Forget, Outcome, Renew, Verdict};
 use crate::operation::{Encode, OperationBuf, Sequence};
 use crate::replicated::records::TransactionId;
+use crate::replicated::rounds::Standing;
 use crate::{NodeId, Now, OwnedReply, Reply, ReplyError, Slot};
 
 /// An operation for the leader of a group. One that writes is a record of a transaction, and needs a
@@ -53,6 +54,7 @@ impl Request {
             Some(Decoded::Outcome(Outcome { started: u64::MAX, .. })) => Verdict::Aborted.reply(),
             Some(Decoded::Outcome(_)) => Verdict::Forgotten.reply(),
             Some(Decoded::Resolve(_) | Decoded::Forget(_)) => Reply::Ok,
+            Some(Decoded::Settle(_)) => return OwnedReply::Bulk(Standing::Forgotten.encode().to_vec()),
             _ => Reply::Error(ReplyError::TryAgain),
         })
     }
@@ -114,6 +116,8 @@ struct State {
     now: Now,
     level: Level,
     outgoing: Vec<Request>,
+    /// The batches with which recovery resolves rounds.
+    resolves: Vec<(GroupId, Vec<u8>)>,
     errands: Vec<Errand>,
     has_small_steps: bool,
     awaited: FxHashMap<u32, Rc<Mailbox>>,
@@ -345,17 +349,22 @@ impl Link {
         std::cell::RefMut::map(self.0.state.borrow_mut(), |state| &mut state.recent_rows)
     }
 
-    /// Begins a session and returns its id.
-    pub(crate) fn begin(&self) -> TransactionId {
+    /// An id that no other session or round has.
+    pub fn new_id(&self, Now { mono, wall_ms }: Now) -> TransactionId {
         let state = &mut *self.0.state.borrow_mut();
-        let Now { mono, wall_ms } = state.now;
         let incarnation = *state.incarnation.get_or_insert(self.0.seed ^ mono.0 ^ wall_ms.rotate_left(32));
         state.last_number += 1;
-        if state.sessions.is_empty() {
-            state.next_renewal = mono.plus_millis(LOCK_RENEWAL_MS);
-        }
         let words = [self.0.node.0, incarnation, state.last_number].map(u64::to_be_bytes);
-        let id = words.as_flattened().try_into().expect("three words have 24 bytes");
+        words.as_flattened().try_into().expect("three words have 24 bytes")
+    }
+
+    /// Begins a session and returns its id.
+    pub(crate) fn begin(&self) -> TransactionId {
+        let now = self.0.state.borrow().now;
+        let (id, state) = (self.new_id(now), &mut *self.0.state.borrow_mut());
+        if state.sessions.is_empty() {
+            state.next_renewal = now.mono.plus_millis(LOCK_RENEWAL_MS);
+        }
         state.sessions.insert(id, BTreeSet::new());
         id
     }
@@ -370,8 +379,19 @@ impl Link {
         self.0.state.borrow_mut().sessions.remove(id).unwrap_or_default()
     }
 
-    /// Tells a primary soon that nobody will ask for a decision any more.
-    pub(crate) fn forget(&self, primary: GroupId, id: TransactionId) {
+    /// Sends the batch that resolves a round. Its replies are discarded.
+    pub(crate) fn resolve_round(&self, group: GroupId, batch: Vec<u8>) {
+        self.0.state.borrow_mut().resolves.push((group, batch));
+    }
+
+    /// Takes the batches that recovery has left.
+    #[must_use]
+    pub fn take_resolves(&self) -> Vec<(GroupId, Vec<u8>)> {
+        std::mem::take(&mut self.0.state.borrow_mut().resolves)
+    }
+
+    /// Tells a group soon that no other will ask for a decision any more.
+    pub fn forget(&self, primary: GroupId, id: TransactionId) {
         let state = &mut *self.0.state.borrow_mut();
         if state.obsolete.is_empty() {
             state.next_forgetting = state.now.mono.plus_millis(FORGET_MS);
@@ -419,7 +439,8 @@ impl Link {
     pub fn next_deadline(&self) -> Option<Mono> {
         let state = self.0.state.borrow();
         let deadlines = [
-            (!state.outgoing.is_empty() || !state.errands.is_empty()).then_some(Mono(0)),
+            (!state.outgoing.is_empty() || !state.resolves.is_empty() || !state.errands.is_empty())
+                .then_some(Mono(0)),
             state.timers.first_key_value().map(|((at, _), _)| *at),
             (!state.sessions.is_empty()).then_some(state.next_renewal),
             (!state.obsolete.is_empty()).then_some(state.next_forgetting),
@@ -443,6 +464,9 @@ impl Link {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let state = self.0.state.borrow();
-        self.0.tasks.get() == 0 && state.awaited.is_empty() && state.obsolete.is_empty()
+        self.0.tasks.get() == 0
+            && state.awaited.is_empty()
+            && state.resolves.is_empty()
+            && state.obsolete.is_empty()
     }
 }

@@ -1,0 +1,275 @@
+//! Collects the writes of a connection into a window, and the windows of a turn into a round.
+//!
+//! A window takes effect whole or not at all, and its connection sends nothing else until it is answered. One that
+//! stays within a group needs no round, so it becomes part of a plain batch.
+
+use pinion_io::Mono;
+use pinion_metrics::stages::Stage;
+use pinion_runtime::ConnId;
+use pinion_state::operation::keyspace::Write;
+use pinion_state::operation::transaction::Intend;
+use pinion_state::operation::{Encode, Program};
+use pinion_state::transaction::round::{self, Windows, pack_groups};
+use pinion_state::transaction::{Link, RECORD_KEYSPACE};
+use pinion_state::{BatchBuf, BatchBuilder, Command, Expire, Keyspace, SetWhen};
+use pinion_wal::GroupId;
+
+use super::deciding::{Phase, Voting};
+use super::{Delivery, Errand, Part, Request, Round, Rounds};
+use crate::exchange::flight::Recipient;
+use crate::exchange::retry::IDENTITY_MARGIN_MS;
+use crate::exchange::{Collector, Context};
+use crate::routing::Cluster;
+
+/// A window has at most this many bytes of commands, and a round twice as many.
+pub const WINDOW_BYTES_MAX: usize = 256 << 10;
+const WINDOW_COMMANDS_MAX: usize = 1_024;
+/// A round with this many commands takes no further window.
+const ROUND_COMMANDS_MAX: usize = 4_096;
+
+/// A write that joins a window.
+pub struct WindowWrite<'a, W> {
+    pub conn: ConnId,
+    pub keyspace: Keyspace,
+    /// The place of its group in the routes.
+    pub place: u32,
+    pub program: &'a Program<'a>,
+    /// The positions of its keys.
+    pub positions: &'a [u64],
+    pub recipient: W,
+}
+
+struct Staged<W> {
+    place: u32,
+    /// Where its operation and its positions end.
+    end: usize,
+    positions_end: usize,
+    recipient: W,
+}
+
+/// The window of the connection that is being parsed.
+pub(super) struct Window<W> {
+    owner: Option<(ConnId, Keyspace)>,
+    commands: Vec<Staged<W>>,
+    operations: Vec<u8>,
+    positions: Vec<u64>,
+    has_results: bool,
+}
+
+impl<W> Default for Window<W> {
+    fn default() -> Self {
+        Self {
+            owner: None,
+            commands: Vec::new(),
+            operations: Vec::new(),
+            positions: Vec::new(),
+            has_results: false,
+        }
+    }
+}
+
+impl<W: Copy> Window<W> {
+    pub const fn is_empty(&self) -> bool {
+        self.owner.is_none()
+    }
+
+    /// The place, the operation, the positions and the recipient of each command.
+    fn iter(&self) -> impl Iterator<Item = (u32, &[u8], &[u64], W)> {
+        let mut starts = (0, 0);
+        self.commands.iter().map(move |&Staged { place, end, positions_end, recipient }| {
+            let (start, positions_start) = std::mem::replace(&mut starts, (end, positions_end));
+            (place, &self.operations[start..end], &self.positions[positions_start..positions_end], recipient)
+        })
+    }
+}
+
+struct OpenPart {
+    place: u32,
+    flight: u32,
+    builder: BatchBuilder,
+    windows: Vec<u8>,
+    keys: Vec<u8>,
+}
+
+/// The windows that leave together at the end of this turn.
+#[derive(Default)]
+pub(super) struct OpenRound {
+    parts: Vec<OpenPart>,
+    /// By the place of a group: the index of its part, if that has the place.
+    indexes: Vec<usize>,
+    window_count: u32,
+    command_count: usize,
+    bytes: usize,
+    with_results: Windows,
+}
+
+impl OpenRound {
+    pub const fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    fn takes(&self, keyspace: Keyspace) -> bool {
+        self.parts.first().is_none_or(|part| part.builder.keyspace() == keyspace)
+            && self.bytes < WINDOW_BYTES_MAX
+            && self.command_count < ROUND_COMMANDS_MAX
+    }
+}
+
+impl<W: Recipient> Rounds<W> {
+    /// Whether a connection can add a write of so many bytes to its window.
+    #[inline]
+    pub fn continues_window(&self, conn: ConnId, keyspace: Keyspace, bytes: usize) -> bool {
+        self.window.owner == Some((conn, keyspace))
+            && self.window.commands.len() < WINDOW_COMMANDS_MAX
+            && self.window.operations.len() + bytes <= WINDOW_BYTES_MAX
+    }
+
+    /// Whether a group is likely to answer a round at once. A failing one would delay the commands for the others.
+    #[inline]
+    pub fn admits(&self, cluster: &Cluster, group: GroupId, now: Mono) -> bool {
+        !self.shunned.iter().any(|(shunned, until)| *shunned == group && now < *until)
+            && cluster.reaches_leader(group)
+    }
+}
+
+/// The batch of one record of a round.
+pub(super) fn record_batch(record: &impl Encode, epoch: u64, buffer: Vec<u8>) -> BatchBuf {
+    let mut builder = BatchBuilder::reuse(buffer).in_keyspace(RECORD_KEYSPACE).in_epoch(epoch);
+    builder.push_with(|bytes| record.encode_into(bytes));
+    builder.take(pinion_state::Origin::default())
+}
+
+impl<C: Collector> Context<'_, C> {
+    /// Adds a write to the window of its connection, or begins that window.
+    #[inline]
+    pub fn join_window(&mut self, write: &WindowWrite<'_, C::Recipient>, link: &Link, timeout_ms: u64) {
+        let owner = Some((write.conn, write.keyspace));
+        if self.rounds().window.owner != owner {
+            self.close_window(link, timeout_ms);
+        }
+        let window = &mut self.rounds().window;
+        match *write.program {
+            Program::Command(command) => Write { command }.encode_into(&mut window.operations),
+            Program::Operation(operation) => window.operations.extend_from_slice(operation.bytes()),
+            Program::Read(_) | Program::Reap(_) => unreachable!("a window has only the writes of clients"),
+        }
+        window.has_results |= !matches!(
+            write.program,
+            Program::Command(Command::Set { when: SetWhen::Always, expire: Expire::Clear, get: false, .. })
+        );
+        window.positions.extend_from_slice(write.positions);
+        let (end, positions_end) = (window.operations.len(), window.positions.len());
+        window.commands.push(Staged { place: write.place, end, positions_end, recipient: write.recipient });
+        window.owner = owner;
+    }
+
+    /// Moves the window to a plain batch, or to the open round.
+    #[inline(never)]
+    pub(super) fn close_window(&mut self, link: &Link, timeout_ms: u64) {
+        let Some((_, keyspace)) = self.rounds().window.owner else { return };
+        let mut window = std::mem::take(&mut self.rounds().window);
+        let first = window.commands[0].place;
+        if window.commands.iter().all(|command| command.place == first) {
+            let target = self.cluster.routes.target_at(first);
+            let (destination, state) = (self.destination_of(target.0), &mut *self.state);
+            let commands = window.iter().map(|(_, operation, _, recipient)| (operation, recipient));
+            let flights = self.collector.flights();
+            state.outbound_buffers[destination].push_window(
+                (target, keyspace),
+                commands,
+                flights,
+                &mut state.spare,
+            );
+        } else {
+            if !self.rounds().open.takes(keyspace) {
+                self.send_round(link, timeout_ms);
+            }
+            self.add_to_round(&window, keyspace);
+        }
+        window.commands.clear();
+        window.operations.clear();
+        window.positions.clear();
+        self.rounds().window = Window { owner: None, has_results: false, ..window };
+    }
+
+    fn add_to_round(&mut self, window: &Window<C::Recipient>, keyspace: Keyspace) {
+        let (Rounds { open, .. }, flights) = self.collector.rounds();
+        let number = (open.window_count % Windows::BITS) as u8;
+        open.indexes.resize(self.cluster.routes.all().len(), 0);
+        for (place, operation, positions, recipient) in window.iter() {
+            let index = &mut open.indexes[place as usize];
+            if open.parts.get(*index).is_none_or(|part| part.place != place) {
+                let (group, epoch) = self.cluster.routes.target_at(place);
+                let builder =
+                    BatchBuilder::reuse(self.state.spare.take()).in_keyspace(keyspace).in_epoch(epoch);
+                let (flight, windows, keys) =
+                    (flights.start(Some(group)), Vec::with_capacity(64), Vec::with_capacity(512));
+                *index = open.parts.len();
+                open.parts.push(OpenPart { place, flight, builder, windows, keys });
+            }
+            let part = &mut open.parts[*index];
+            part.builder.push_with(|bytes| bytes.extend_from_slice(operation));
+            flights.join(part.flight, recipient);
+            part.windows.push(number);
+            for position in positions {
+                part.keys.extend(position.to_le_bytes());
+                part.keys.push(number);
+            }
+        }
+        open.window_count += 1;
+        open.command_count += window.commands.len();
+        open.bytes += window.operations.len();
+        open.with_results |= Windows::from(window.has_results) << number;
+    }
+
+    /// Sends the `Intend`s of the open round.
+    pub(super) fn send_round(&mut self, link: &Link, timeout_ms: u64) {
+        let open = &mut self.rounds().open;
+        let (mut parts, with_results) =
+            (std::mem::take(&mut open.parts), std::mem::take(&mut open.with_results));
+        (open.window_count, open.command_count, open.bytes) = (0, 0, 0);
+        if parts.is_empty() {
+            return;
+        }
+        // A primary on this node stays reachable when another node fails.
+        let routes = self.cluster.routes.clone();
+        if let Some(at) = parts.iter().position(|part| self.cluster.is_led_here(routes.at(part.place).group))
+        {
+            parts.swap(0, at);
+        }
+        let groups = pack_groups(&Vec::from_iter(parts.iter().map(|part| routes.at(part.place).group)));
+        let (id, now, parsed) = (link.new_id(self.clock.now), self.clock.now.mono, self.clock.counter());
+        let started = self.owner.issued_timestamp().max(self.rounds().newest_stamp);
+        let time_ms =
+            self.cluster.peering.as_mut().map_or(started.millis(), |peering| peering.oracle_time_ms(now));
+        let oldest = self.rounds().sent.keys().next().copied().unwrap_or(id);
+        let identity = round::identity(&id, &oldest, time_ms + timeout_ms + IDENTITY_MARGIN_MS);
+        let mut round = Round { started, since: now, phase: Phase::Voting, parts: Vec::new(), with_results };
+        for (part, OpenPart { place, flight, mut builder, windows, keys }) in parts.into_iter().enumerate() {
+            let (group, epoch) = routes.target_at(place);
+            let mut batch = builder.take(self.state.origin(flight));
+            batch.identify(&identity);
+            self.collector.flights().hold(flight);
+            self.collector.flights().get_mut(flight).timing.mark(Stage::Parse, parsed);
+            let (groups, bytes) = (&groups[..], batch.as_bytes());
+            let intend = Intend {
+                id: &id,
+                started: started.0,
+                dropped: 0,
+                groups,
+                windows: &windows,
+                keys: &keys,
+                batch: bytes,
+            };
+            let record = record_batch(&intend, epoch, Vec::with_capacity(bytes.len() + 2 * keys.len() + 512));
+            let asked = self.send_unawaited(group, record);
+            self.rounds().set_errand(asked, Errand { round: id, part, request: Request::Intend });
+            let (voting, delivery) = (Voting::Awaited, Delivery::default());
+            round.parts.push(Part { group, flight, batch, windows, voting, delivery });
+        }
+        self.collector.counters().rounds += 1;
+        let rounds = self.rounds();
+        rounds.due = Mono::earliest([rounds.due, round.next_deadline()]);
+        rounds.sent.insert(id, round);
+    }
+}

@@ -1,0 +1,202 @@
+//! Rounds of prepared commands. In a cluster, the origin is node 0, and the group of key 1 is the primary.
+
+use pinion_cluster::routing::route::Routes;
+use pinion_metrics::counters::Counters;
+use pinion_state::Key;
+
+use super::leadership::{groups, slow_disk};
+use super::local::wait;
+use super::transactions::Scene;
+use super::*;
+
+/// A standalone node with two cores. Core 1 has the groups of keys 1 and 2.
+pub fn two_cores(seed: u64) -> Scene {
+    let mut cluster = Cluster::standalone(NodeOptions::small(2, 4, seed));
+    cluster.run_until(3_000, |_| false);
+    let routes = Routes::of(groups(&mut cluster, 0).layout());
+    let mut owners = routes.groups().to_vec();
+    owners.sort_by_key(|route| route.core);
+    let key_of = |at: usize| {
+        let mut keys = (0..200).map(|key| key.to_string());
+        keys.find(|key| routes.of_key(&Key::new(key.as_bytes())) == owners[at + 1])
+            .expect("each group has a key")
+    };
+    Scene::of(cluster, [0, 1, 2].map(key_of))
+}
+
+pub fn counted(scene: &Scene, counter: fn(&Counters) -> u64) -> u64 {
+    scene.cluster.node(0).expect("it runs").machines().map(|core| counter(core.counted())).sum()
+}
+
+fn prepared(scene: &mut Scene) -> usize {
+    scene.open_transactions(|open| open.record_state.is_prepared())
+}
+
+/// T15
+#[test]
+fn pipelined_writes_to_several_logs_take_one_round_and_no_locks() {
+    for mut scene in [Scene::new(440), two_cores(440)] {
+        let writes = "INCR @1, RPUSH @0 a b, INCR @0, INCR @1, HSET @2 f v, DEL @1, LPOP @0";
+        let replies = scene.ask(0, writes);
+        assert!(replies.starts_with(":1 :2 -WRONGTYPE") && replies.ends_with(":2 :1 :1 a"), "{replies}");
+        assert_eq!(
+            scene.ask(0, "SELECT 3, SET @1 x, SET @0 y, GET @0, GET @1, SELECT 0, GET @1"),
+            "+OK +OK +OK y x +OK $-1"
+        );
+        assert_eq!(
+            [|it: &Counters| it.rounds, |it: &Counters| it.transactions].map(|it| counted(&scene, it)),
+            [2, 0]
+        );
+        scene.wait(1_000);
+        assert_eq!(scene.open_transactions(|_| true), 0, "decisions are forgotten");
+    }
+}
+
+#[test]
+fn a_window_within_one_group_needs_no_round() {
+    let mut scene = Scene::new(441);
+    assert_eq!(scene.ask(0, "INCR @1, INCR {@1}other, INCR @1"), ":1 :1 :2");
+    assert_eq!(
+        [|it: &Counters| it.rounds, |it: &Counters| it.transactions].map(|it| counted(&scene, it)),
+        [0, 0]
+    );
+}
+
+/// D1: plain SETs are answered before any group has executed them.
+#[test]
+fn acknowledged_sets_outlast_all_nodes_without_a_resolve() {
+    for (mut scene, nodes) in [(Scene::new(442), 3), (two_cores(442), 1)] {
+        (0..nodes).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
+        assert_eq!(scene.ask(0, "SET @1 a, SET @0 b, SET @2 c"), "+OK +OK +OK");
+        assert_eq!(prepared(&mut scene), 3);
+        (0..nodes).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
+        (0..nodes).for_each(|node| scene.cluster.restart_on(node, 1));
+        assert!(scene.cluster.run_until(MILLIS, |cluster| cluster.serves()));
+        assert_eq!(scene.ask(0, "GET @2, GET @0, GET @1"), "c b a");
+    }
+}
+
+/// T15
+#[test]
+fn every_kind_of_request_follows_acknowledged_sets() {
+    for (request, expected) in [
+        ("GET @1", "1"),
+        ("INCR @1", ":2"),
+        ("MGET @2 @1", "*2 2 1"),
+        ("DBSIZE", ":2"),
+        ("EVAL return(redis.call('INCR',KEYS[1])) 1 @2", ":3"),
+        ("PINION READS REPLICA, GET @2", "+OK 2"),
+        ("INCR @2, INCR @1", ":3 :2"),
+    ] {
+        let mut scene = Scene::new(443);
+        scene.ask(1, "MGET @1 @2");
+        (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
+        let client = scene.send(0, "SET @1 1, SET @2 2");
+        wait(&mut scene, 5);
+        // The votes still arrive, but the resolves do not.
+        [1, 2].into_iter().for_each(|node| scene.cluster.cut(0, node, 300));
+        assert_eq!(scene.replies(client).as_deref(), Some("+OK +OK"));
+        assert_eq!(prepared(&mut scene), 2);
+        assert_eq!(scene.ask(1, request), expected, "{request}");
+    }
+}
+
+/// T9: the origin then sends the writes one by one.
+#[test]
+fn recovery_aborts_a_round_and_bars_its_late_part() {
+    let mut scene = Scene::new(444);
+    scene.cluster.cut(0, 2, 900);
+    let client = scene.send(0, "INCR @1, INCR @2, INCR @1");
+    wait(&mut scene, 400);
+    assert_eq!(prepared(&mut scene), 1);
+    wait(&mut scene, 400);
+    assert_eq!(prepared(&mut scene), 0);
+    assert_eq!(scene.replies(client).as_deref(), Some(":1 :1 :2"));
+    assert_eq!(counted(&scene, |it| it.stepwise_writes), 3);
+}
+
+/// T10
+#[test]
+fn an_origin_in_doubt_gets_the_replies_of_a_round_that_recovery_has_executed() {
+    let mut scene = Scene::new(445);
+    scene.cluster.cut(2, 0, 900);
+    let client = scene.send(0, "INCR @1, INCR @2, INCR @1");
+    wait(&mut scene, 850);
+    assert_eq!(prepared(&mut scene), 0);
+    scene.cluster.reset(0);
+    assert_eq!(scene.replies(client).as_deref(), Some(":1 :1 :2"));
+    assert_eq!(scene.ask(1, "MGET @1 @2"), "*2 2 1");
+}
+
+/// T11
+#[test]
+fn recovery_finishes_the_round_of_a_dead_origin_and_wakes_blocked_clients() {
+    let mut scene = Scene::new(446);
+    let blocked = scene.send(1, "BLPOP @2 0");
+    wait(&mut scene, 100);
+    scene.cluster.cut(2, 0, 300);
+    scene.send(0, "RPUSH @1 a, RPUSH @2 b");
+    wait(&mut scene, 100);
+    scene.cluster.crash(0, Pattern::Nothing);
+    assert_eq!(scene.replies(blocked), Some(scene.expand("*2 @2 b")));
+    assert_eq!(scene.ask(1, "LLEN @1"), ":1");
+    scene.wait(70_000);
+    assert_eq!(scene.open_transactions(|_| true), 0, "recovery removes the decisions");
+}
+
+/// O11: the other window of the round does not wait.
+#[test]
+fn a_lock_drops_only_the_windows_on_its_keys() {
+    let mut scene = Scene::new(447);
+    // The block holds key 1, and waits for a lock in the group of key 0.
+    scene.cluster.cut(1, 0, 400);
+    let block = scene.send(1, "MULTI, INCR @1, INCR @0, EXEC");
+    wait(&mut scene, 10);
+    // Both windows arrive in one turn.
+    scene.cluster.node_mut(2).expect("it runs").pause(0, 5);
+    let clients = ["INCR @2, INCR @1", "INCR {@1}free, INCR {@2}free"].map(|writes| scene.send(2, writes));
+    let begun = scene.cluster.now();
+    assert_eq!(scene.replies(clients[1]).as_deref(), Some(":1 :1"));
+    assert!(scene.cluster.now() < begun.plus_millis(100));
+    assert_eq!(scene.replies(block).as_deref(), Some("+OK *2 :1 :1"));
+    assert_eq!(scene.replies(clients[0]).as_deref(), Some(":1 :2"));
+    let origin = scene.cluster.node(2).expect("it runs").machines().next().expect("it has a core").counted();
+    assert_eq!((origin.rounds, origin.stepwise_writes), (1, 2));
+}
+
+/// O9: the primary aborts the round, so that the healthy groups serve its keys again.
+#[test]
+fn a_group_that_does_not_vote_holds_back_other_keys_for_a_second() {
+    let mut scene = Scene::new(448);
+    scene.cluster.node_mut(2).expect("it runs").pause(0, 8_000);
+    let client = scene.send(0, "INCR @2, INCR @0");
+    wait(&mut scene, 100);
+    let begun = scene.cluster.now();
+    assert_eq!(scene.ask(0, "GET @0"), "$-1");
+    assert!(scene.cluster.now() < begun.plus_millis(2_500), "{begun:?}, {:?}", scene.cluster.now());
+    assert_eq!(scene.replies(client).as_deref(), Some(":1 :1"));
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn bugs_of_rounds_are_caught() {
+    for (bug, test) in [
+        ("prepared-round-aborted", "acknowledged_sets_outlast_all_nodes_without_a_resolve"),
+        ("intents-not-restored", "acknowledged_sets_outlast_all_nodes_without_a_resolve"),
+        ("read-passes-intent", "every_kind_of_request_follows_acknowledged_sets"),
+        ("write-passes-intent", "every_kind_of_request_follows_acknowledged_sets"),
+        ("lock-passes-intent", "every_kind_of_request_follows_acknowledged_sets"),
+        ("question-bars-nothing", "recovery_aborts_a_round_and_bars_its_late_part"),
+        (
+            "round-outcome-not-kept",
+            "an_origin_in_doubt_gets_the_replies_of_a_round_that_recovery_has_executed",
+        ),
+        (
+            "lost-vote-means-aborted",
+            "an_origin_in_doubt_gets_the_replies_of_a_round_that_recovery_has_executed",
+        ),
+        ("intent-ignores-lock", "a_lock_drops_only_the_windows_on_its_keys"),
+    ] {
+        pinion_io::planted::assert_caught(bug, &[&format!("nodes::prepared::{test}")]);
+    }
+}

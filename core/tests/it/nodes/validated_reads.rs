@@ -1,0 +1,91 @@
+//! Pipelined reads that go to several leaders at once.
+
+use super::leadership::{groups, keys_led, spread};
+use super::local::wait;
+use super::prepared::{counted, two_cores};
+use super::transactions::Scene;
+use super::*;
+
+/// Returns the node that leads key 1, which has no oracle, and the one that leads key 2.
+fn scene(seed: u64) -> (Scene, [usize; 2]) {
+    let mut cluster = spread(seed);
+    let nodes =
+        if groups(&mut cluster, 1).leads(pinion_state::CLOCK_GROUP).is_some() { [2, 1] } else { [1, 2] };
+    let keys = [0, nodes[0], nodes[1]].map(|node| keys_led(&mut cluster, node).remove(0));
+    (Scene::of(cluster, keys), nodes)
+}
+
+/// Sends reads through a connection that has had a reply. The first read of a connection runs alone.
+fn send_reads(scene: &mut Scene, reads: &str) -> ClusterClient {
+    scene.send(0, &format!("PING, {reads}"))
+}
+
+fn read(scene: &mut Scene, reads: &str) -> String {
+    let client = send_reads(scene, reads);
+    scene.replies(client).expect("the node runs")
+}
+
+/// T15
+#[test]
+fn pipelined_reads_of_several_logs_take_no_locks_and_run_once() {
+    for mut scene in [Scene::new(450), two_cores(450)] {
+        scene.ask(0, "SET @0 a, HSET @1 f b, RPUSH @2 c");
+        let mut repeated = Vec::new();
+        for _ in 0..4 {
+            let replies = read(&mut scene, "HGET @1 f, GET @0, LRANGE @2 0 -1, MGET {@1}x {@1}y, TYPE @2");
+            assert_eq!(replies, "+PONG b a *1 c *2 $-1 $-1 +list");
+            repeated.push(counted(&scene, |it| it.repeated_reads));
+        }
+        assert!(
+            repeated[0] > 0 && repeated[1] == repeated[3],
+            "only the first reads are outdated: {repeated:?}"
+        );
+        assert_eq!(counted(&scene, |it| it.transactions), 0);
+    }
+}
+
+/// T15: the first read is delayed. Meanwhile the second key changes, and then the first.
+#[test]
+fn a_read_that_finds_a_change_is_followed_by_newer_reads() {
+    for (setup, first, change, expected) in [
+        ("SET @1 old", "GET @1", "SET @1 new", "new"),
+        ("SET @1 old", "GET @1", "DEL @1", "$-1"),
+        ("SET @1 old PX 250", "GET @1", "PING", "$-1"),
+        ("HSET @1 f old", "HGET @1 f", "HSET @1 f new", "new"),
+        ("HSET @1 f old g other, HPEXPIRE @1 250 FIELDS 1 f", "HGET @1 f", "PING", "$-1"),
+        ("SET {@1}other old", "EXISTS {@1}other @1", "SET @1 new", ":2"),
+    ] {
+        let ((mut scene, [far, other]), reads) = (scene(451), format!("{first}, GET @2"));
+        scene.ask(other, &format!("SET @2 old, {setup}"));
+        wait(&mut scene, 20);
+        for _ in 0..3 {
+            assert!(read(&mut scene, &reads).ends_with(" old"));
+        }
+        scene.cluster.cut(0, far, 400);
+        let reader = send_reads(&mut scene, &reads);
+        scene.ask(other, "SET @2 new");
+        assert!(!scene.ask(other, change).starts_with('-'));
+        assert_eq!(scene.replies(reader), Some(format!("+PONG {expected} new")), "{setup}, {change}");
+    }
+}
+
+/// O8
+#[test]
+fn a_read_whose_leader_fails_runs_again_before_the_later_ones() {
+    let (mut scene, [far, _]) = scene(452);
+    scene.ask(0, "SET @1 a, SET @0 old");
+    read(&mut scene, "GET @1, GET @0");
+    scene.cluster.cut(0, far, 5_000);
+    let reader = send_reads(&mut scene, "GET @1, GET @0");
+    wait(&mut scene, 50);
+    assert_eq!(scene.ask(0, "SET @0 new"), "+OK");
+    scene.cluster.crash(far, Pattern::Nothing);
+    assert_eq!(scene.replies(reader).as_deref(), Some("+PONG a new"));
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn an_unvalidated_read_is_caught() {
+    let test = "nodes::validated_reads::a_read_that_finds_a_change_is_followed_by_newer_reads";
+    pinion_io::planted::assert_caught("changed-read-accepted", &[test]);
+}
