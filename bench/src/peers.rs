@@ -2,7 +2,7 @@
 //!
 //! A [`Suite`] is a set of servers with their data, and each [`Row`] is one load on a suite. The
 //! servers take turns under that load. The table shows Pinion beside the best peer of each row.
-//! The rows of the [`scoreboard`] also get a [`summary`] by family. Those in [`ranges`] and
+//! The rows of the [`scoreboard`] also get a [`summary`] by family. Those in [`order`], [`ranges`] and
 //! [`variants`] compare Pinion with itself, and those in [`engines`] compare its components with
 //! other libraries. The suite `sweep`, in [`command_sweep`], times every data command.
 #![expect(
@@ -14,6 +14,7 @@
 mod command_sweep;
 mod cores;
 mod engines;
+mod order;
 mod programs;
 mod ranges;
 mod rows;
@@ -116,14 +117,19 @@ impl Options {
             _ if is_fixed && self.defaults => "--defaults",
             _ if is_fixed && self.three_nodes => "--three-nodes",
             _ if is_fixed && self.against.is_some() => "--against",
-            Suite::Kvrocks | Suite::Etcd | Suite::Growth | Suite::Groups | Suite::Replicated
+            Suite::Kvrocks
+            | Suite::Etcd
+            | Suite::Growth
+            | Suite::Groups
+            | Suite::Replicated
+            | Suite::Order
                 if self.defaults =>
             {
                 "--defaults"
             }
             Suite::Sweep if self.keys.is_some() => "--keys",
             _ if suite != Suite::Sweep && self.seed.is_some() => "--seed",
-            Suite::Cache | Suite::Growth if self.three_nodes => "--three-nodes",
+            Suite::Cache | Suite::Growth | Suite::Order if self.three_nodes => "--three-nodes",
             Suite::Etcd | Suite::Growth | Suite::Groups if self.against.is_some() => "--against",
             _ => return Ok(()),
         };

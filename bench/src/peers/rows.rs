@@ -8,7 +8,7 @@ use super::scoreboard::{self, Family, VALUE};
 use super::side::Side;
 use super::suites::Starter;
 use super::table::{Figure, Run};
-use super::{engines, ranges, variants};
+use super::{engines, order, ranges, variants};
 use crate::load::keys::Distribution;
 use crate::load::options::Preset;
 use crate::load::{self, Operation, Progress};
@@ -32,6 +32,7 @@ pub enum Suite {
     Bullmq,
     Bystanders,
     Replicated,
+    Order,
     /// Every data command. [`super::command_sweep`] draws these rows from a seed.
     Sweep,
     /// Rows that start their own servers, and compare Pinion with itself.
@@ -59,6 +60,7 @@ impl Suite {
             Self::Bullmq => "bullmq",
             Self::Bystanders => "bystanders",
             Self::Replicated => "replicated",
+            Self::Order => "order",
             Self::Sweep => "sweep",
             Self::Standalone(name) | Self::Engines(name) => name,
         }
@@ -80,6 +82,7 @@ impl Suite {
             | Self::Groups
             | Self::Bystanders
             | Self::Replicated
+            | Self::Order
             | Self::Standalone(_)
             | Self::Engines(_) => &[],
         }
@@ -320,7 +323,7 @@ fn all() -> Vec<Row> {
     rows.push(Row::new(Suite::Bullmq, "empty-jobs", "BullMQ, empty jobs", closed_loop(1, &[])));
     rows.extend(bystander_rows());
     rows.push(replicated_row());
-    rows.extend([ranges::rows(), variants::rows(), engines::rows()].concat());
+    rows.extend([order::rows(), ranges::rows(), variants::rows(), engines::rows()].concat());
     rows
 }
 

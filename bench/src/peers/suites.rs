@@ -19,7 +19,7 @@ const SERVER_CPU: usize = 0;
 /// The CPU of each member of a cluster. The second member shares its CPU with the clients.
 const MEMBER_CPUS: [usize; 3] = [0, 1, 0];
 /// The time that a new cluster gets to elect its leaders and spread them.
-const ELECTIONS: Duration = Duration::from_secs(7);
+pub const ELECTIONS: Duration = Duration::from_secs(7);
 const ANSWER_MAX: Duration = Duration::from_secs(120);
 
 const FOUR_GROUPS: &str = "--memory 4GiB --groups 4";
@@ -79,7 +79,7 @@ pub fn start(options: &Options, programs: &Programs, rows: &[Row]) -> Result<Vec
                 if is_pinion || suite == Suite::Sustained { side.settle() } else { Ok(()) }
             })
         }
-        Suite::Standalone(_) | Suite::Engines(_) => {
+        Suite::Order | Suite::Standalone(_) | Suite::Engines(_) => {
             rows[0].start.expect("these rows start their own sides")(&starter, &rows[0])
         }
         Suite::Sweep => unreachable!("the sweep draws its own data, and calls `start_sweep`"),
@@ -138,8 +138,12 @@ impl Starter<'_> {
 
     /// Starts one node or three, each with its entry of `cores`. Their other threads are not pinned.
     pub fn nodes(&self, name: &str, cores: &[&str], flags: &str) -> Result<Side, String> {
-        let line =
-            |node: usize| format!("{} --cores {} {flags}", pinion_line(&self.programs.pinion), cores[node]);
+        self.nodes_of(&self.programs.pinion, name, cores, flags)
+    }
+
+    /// The same with any Pinion server.
+    pub fn nodes_of(&self, program: &Path, name: &str, cores: &[&str], flags: &str) -> Result<Side, String> {
+        let line = |node: usize| format!("{} --cores {} {flags}", pinion_line(program), cores[node]);
         let servers = match cores {
             [_] => vec![Server::new(&line(0), name, &[], None)?],
             _ => start_cluster(name, false, |node, addresses| {
