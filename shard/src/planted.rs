@@ -56,6 +56,15 @@
 //! | `timestamp-before-prepares` | a `Commit` is stamped and logged before the prepares are acknowledged |
 //! | `read-passes-lock` | a read does not wait for the transaction that has locked its key |
 //! | `prepared-locks-forgotten` | a new leader does not restore the locks of prepared transactions |
+//! | `intents-not-restored` | a new leader does not restore the intents of prepared rounds |
+//! | `read-passes-intent`, `write-passes-intent`, `lock-passes-intent` | that request does not wait for a round on its keys |
+//! | `intent-ignores-lock` | a group prepares a window whose keys are locked |
+//! | `resolve-passes-lower-stamp` | a group executes rounds as their decisions arrive |
+//! | `own-stamp-is-final` | a group orders a round by its own vote, not by the decision |
+//! | `prepared-round-aborted` | recovery aborts a round that all groups have prepared |
+//! | `question-bars-nothing` | a group prepares a round after it has told recovery that it has no record |
+//! | `round-outcome-not-kept` | a group forgets a round when it has executed it |
+//! | `changed-read-accepted` | the later reads of a pipeline do not run again after a change |
 //! | `write-behind-the-fence` | a fenced group still executes writes, which its checkpoint lacks |
 //! | `prepare-left-behind` | a group is fenced although it has a prepared transaction |
 //! | `adopted-without-floor` | the target of a hand-over may stamp below the timestamps of the source |

@@ -27,6 +27,7 @@
 //! | `node-certificate-not-asked` | who shows no certificate comes in at the port for nodes |
 //! | `level-of-a-silent-node` | what a node said of its level counts however long it has been silent |
 //! | `retried-read-overtaken` | a read keeps its reply although an earlier read of its connection is sent again |
+//! | `lost-vote-means-aborted` | an origin that lacks a vote takes its round for aborted, without asking the primary |
 //! | `rerouted-wait-fails` | a blocked client gets `TRYAGAIN` if ranges change as its time runs out |
 //! | `order-ignored` | a command does not wait for the earlier commands of its pipeline |
 //! | `failed-write-ignored` | a write runs although an earlier write of its pipeline has failed |

@@ -64,6 +64,8 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "retry-failed-sync" => &[25],
         "report-before-stable" => &[18],
         "order-ignored" => &[17],
+        "resolve-passes-lower-stamp" => &[8],
+        "own-stamp-is-final" => &[99],
         "waiting-read-overtaken" => &[13],
         "replica-reads-before-apply" => &[72],
         "retry-applied-twice" => &[15],
@@ -204,6 +206,16 @@ fn pipelines_keep_their_order_in_a_cluster_under_faults() {
 fn reordered_pipelines_are_caught() {
     assert_workload_catches(Kind::Pipelines, "order-ignored", &["order: was sent before"]);
     assert_workload_catches(Kind::Pipelines, "failed-write-ignored", &["order: was sent", "after a refusal"]);
+}
+
+/// T15
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn rounds_in_different_orders_are_caught() {
+    for bug in ["resolve-passes-lower-stamp", "own-stamp-is-final"] {
+        assert_workload_catches(Kind::Pipelines, bug, &["dependency cycle"]);
+    }
 }
 
 /// T10, T11: every acknowledged transfer is applied exactly once, and as a whole.

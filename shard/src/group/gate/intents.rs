@@ -44,7 +44,7 @@ pub(super) struct Stamp {
 impl Order {
     fn may_precede(self, other: Stamp) -> bool {
         match self {
-            Self::Awaited(since) => since <= other.since && !planted::is("unknown-stamp-ignored"),
+            Self::Awaited(since) => since <= other.since,
             Self::Stamped(own) => own.at < other.at,
         }
     }
