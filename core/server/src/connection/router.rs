@@ -35,7 +35,7 @@ use pinion_cluster::exchange::message::Changed;
 use pinion_cluster::exchange::prepared::Rounds;
 use pinion_cluster::waiter::SequenceNumber;
 use pinion_cluster::waiter::Waiter;
-use pinion_command::{CommandId, encode};
+use pinion_command::{Class, CommandId, encode};
 use pinion_metrics::command_stats::CommandStats;
 use pinion_metrics::counters::Counters;
 use pinion_protocol::resp::Encoder;
@@ -300,7 +300,9 @@ impl ReplyRouter {
             return;
         }
         // Most writes end here. Such a reply is too short to need a budget.
-        if let (Waiter::Conn { conn, place, command }, Reply::Ok | Reply::Int(_)) = (waiter, reply) {
+        if let (Waiter::Conn { conn, place, command }, Reply::Ok | Reply::Int(_)) = (waiter, reply)
+            && !command.has(Class::READS_COLLECTION)
+        {
             return self.fill_counted(conn, place, flight, |encoder| encode(command, reply, encoder));
         }
         if let Some(open) = self.open(flight, index, waiter, reply) {
@@ -414,15 +416,7 @@ impl ReplyRouter {
             {
                 return self.finish_script((conn, place, command), flight, value);
             }
-            Reply::Nested(bytes) => {
-                if let Waiter::Conn { conn, command, .. } = waiter {
-                    self.conns
-                        .get_mut(conn)
-                        .into_iter()
-                        .for_each(|it| it.note_collection(command, bytes.len()));
-                }
-                (reply, bytes.len())
-            }
+            Reply::Nested(bytes) => (reply, bytes.len()),
             Reply::Error(ReplyError::Unknown | ReplyError::Overloaded)
                 if self.flights.get(flight).writes.is_none() =>
             {
@@ -434,6 +428,9 @@ impl ReplyRouter {
         };
         match waiter {
             Waiter::Conn { conn, place, command } => {
+                if command.has(Class::READS_COLLECTION) && !matches!(reply, Reply::Error(_)) {
+                    self.conns.get_mut(conn).into_iter().for_each(|it| it.note_collection(command, bytes));
+                }
                 self.fill(conn, place, command, flight, bytes, |encoder| encode(command, reply, encoder));
             }
             Waiter::Part { gathering, .. }

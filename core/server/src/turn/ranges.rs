@@ -54,10 +54,16 @@ impl Core {
         let writers = Vec::from_iter(
             reruns.iter().filter(|(conn, rerun)| !is_plain_read(*conn, rerun)).map(|(conn, _)| *conn),
         );
+        let mut last_writer = None;
         for (conn, rerun) in reruns {
             let (waiter, keyspace, operation) = match rerun {
                 Rerun::Job { waiter, keyspace, operation } => (waiter, keyspace, operation),
-                Rerun::Step { waiter, keyspace, operation } => {
+                Rerun::Write { waiter, keyspace, operation, is_job: true } => {
+                    let job = Job::of_operation(&self.coordinator.link, keyspace, operation);
+                    self.start_job(conn, job, waiter, Position::of(last_writer.replace(conn) != Some(conn)));
+                    continue;
+                }
+                Rerun::Write { waiter, keyspace, operation, is_job: false } => {
                     self.send_step(conn, keyspace, operation, waiter);
                     continue;
                 }

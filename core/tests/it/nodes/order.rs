@@ -61,6 +61,7 @@ fn overtakes(setup: &str, second: &str) -> bool {
     pipeline(&mut cluster, subscriber, "SUBSCRIBE news");
     pipeline(&mut cluster, client, setup);
     cluster.cut(0, other, 400);
+    let mended_at = cluster.now().plus_millis(400);
     let commands = format!("HSET {far} f v; {}", second.replace("$k", &near));
     send(&mut cluster, client, &commands);
     let has_effect = |cluster: &mut Cluster| {
@@ -68,7 +69,8 @@ fn overtakes(setup: &str, second: &str) -> bool {
             || cluster.take_received(subscriber).is_some_and(|bytes| !bytes.is_empty())
     };
     cluster.run_until(100, |_| false);
-    let is_early = has_effect(&mut cluster);
+    // The read may wait for a round that has both writes.
+    let is_early = has_effect(&mut cluster) && cluster.now() < mended_at;
     replies(&mut cluster, client, commands.split("; ").count());
     assert!(is_early || has_effect(&mut cluster), "{second} has no effect");
     is_early

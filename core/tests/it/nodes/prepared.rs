@@ -177,6 +177,84 @@ fn a_group_that_does_not_vote_holds_back_other_keys_for_a_second() {
     assert_eq!(scene.replies(client).as_deref(), Some(":1 :1"));
 }
 
+/// O11
+#[test]
+fn a_write_that_waits_for_an_old_intent_holds_back_no_other_key() {
+    let mut scene = Scene::new(449);
+    scene.cluster.node_mut(2).expect("it runs").pause(0, 8_000);
+    let round = scene.send(0, "INCR @2, INCR @0");
+    wait(&mut scene, 20);
+    let (waiting, begun) = (scene.send(0, "INCR @0"), scene.cluster.now());
+    wait(&mut scene, 5);
+    assert_eq!(scene.ask(0, "SET {@0}free 1"), "+OK");
+    assert!(scene.cluster.now() < begun.plus_millis(500), "{begun:?}, {:?}", scene.cluster.now());
+    assert!(
+        [round, waiting].into_iter().all(|client| !scene.replies(client).expect("it runs").contains('-'))
+    );
+    assert_eq!(scene.ask(0, "GET @0"), "2");
+}
+
+/// O11: the node `stuck` cannot learn the outcome of the first round.
+#[test]
+fn a_stuck_intent_drops_only_the_windows_on_its_keys() {
+    let mut scene = Scene::new(452);
+    let has_oracle =
+        |&node: &usize| groups(&mut scene.cluster, node).leads(pinion_state::CLOCK_GROUP).is_some();
+    let other = (0..3).find(has_oracle).expect("one node has it");
+    let [origin, stuck] = [[1, 2], [0, 2], [0, 1]][other];
+    scene.cluster.cut(stuck, origin, 5_000);
+    scene.send(origin, &format!("INCR @{origin}, INCR @{stuck}"));
+    wait(&mut scene, 5);
+    scene.cluster.cut(origin, stuck, 5_000);
+    wait(&mut scene, 2_200);
+    scene.cluster.node_mut(other).expect("it runs").pause(0, 5);
+    let windows =
+        [format!("INCR @{other}, INCR @{stuck}"), format!("INCR {{@{other}}}a, INCR {{@{stuck}}}a")];
+    let (clients, begun) = (windows.map(|writes| scene.send(other, &writes)), scene.cluster.now());
+    assert_eq!(scene.replies(clients[1]).as_deref(), Some(":1 :1"));
+    assert!(scene.cluster.now() < begun.plus_millis(100), "{begun:?}, {:?}", scene.cluster.now());
+    assert!(!scene.replies(clients[0]).expect("it runs").contains('-'));
+    let core = scene.cluster.node(other).expect("it runs").machines().next().expect("it has a core");
+    assert_eq!((core.counted().rounds, core.counted().stepwise_writes), (1, 2));
+}
+
+#[test]
+fn a_long_dropped_window_commits_as_a_batch() {
+    let mut scene = Scene::new(447);
+    scene.cluster.cut(1, 0, 100);
+    scene.send(1, "MULTI, INCR @1, INCR @0, EXEC");
+    wait(&mut scene, 10);
+    assert!(scene.ask(2, &format!("INCR @1{}", ", INCR @2".repeat(99))).ends_with(":98 :99"));
+    let origin = scene.cluster.node(2).expect("it runs").machines().next().expect("it has a core").counted();
+    assert_eq!((origin.rounds, origin.stepwise_writes), (1, 0));
+}
+
+/// T15: the first window runs again in steps, and the second as jobs.
+#[test]
+fn no_write_of_a_returned_window_follows_a_failed_one() {
+    for later in [3, 99] {
+        let mut scene = Scene::new(451);
+        assert_eq!(scene.ask(0, "CONFIG SET request-timeout 50"), "+OK");
+        scene.cluster.cut(0, 2, 5_000);
+        let replies = scene.ask(0, &format!("INCR @2{}", ", INCR @0".repeat(later)));
+        assert!(replies.starts_with('-') && replies.matches(" -TRYAGAIN").count() == later, "{replies}");
+        assert_eq!((scene.ask(0, "GET @0"), counted(&scene, |it| it.rounds)), ("$-1".to_owned(), 1));
+    }
+}
+
+#[test]
+fn the_sets_of_a_tracking_client_are_answered_when_they_are_executed() {
+    let mut scene = two_cores(450);
+    let client = scene.send(0, "HELLO 3, CLIENT TRACKING on NOLOOP, MGET @1 @0");
+    scene.replies(client);
+    for (pipeline, expected) in [("SET @1 1, SET @0 2", "+OK +OK"), ("GET @1, GET @0", "1 2")] {
+        let pipeline = scene.expand(&format!("{pipeline}, ECHO end-of-replies"));
+        scene.cluster.send(client, &pipeline.split(", ").flat_map(words).collect::<Vec<u8>>());
+        assert_eq!(scene.replies(client).as_deref(), Some(expected), "no invalidation comes");
+    }
+    assert_eq!(counted(&scene, |it| it.rounds), 1);
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn bugs_of_rounds_are_caught() {

@@ -83,6 +83,21 @@ fn a_read_whose_leader_fails_runs_again_before_the_later_ones() {
     assert_eq!(scene.replies(reader).as_deref(), Some("+PONG a new"));
 }
 
+#[test]
+fn reads_of_collections_with_short_replies_overlap() {
+    for command in ["LINDEX @1 0", "LPOS @1 a", "LINDEX @1 5"] {
+        let (mut scene, _) = scene(453);
+        scene.ask(0, "RPUSH @1 a");
+        let mut nanos_of = |count: usize| {
+            let begun = scene.cluster.now();
+            read(&mut scene, &vec![command; count].join(", "));
+            scene.cluster.now().nanos_since(begun)
+        };
+        let (few, many) = (nanos_of(2), nanos_of(200));
+        assert!(many < 4 * few, "{command}: {many} ns for 200, {few} ns for 2");
+    }
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn an_unvalidated_read_is_caught() {

@@ -4,6 +4,7 @@
 //! | rule | without it |
 //! |---|---|
 //! | an `Intend` never waits; it drops the windows that meet a held or awaited lock | rounds and locks deadlock |
+//! | it also drops those that meet a stuck intent | the keys of all other windows of its round wait too |
 //! | a lock waits until the intents on its keys are applied | it reads a row that is about to change |
 //! | a resolve waits while a request for its keys may get a lower stamp | two groups order two rounds differently |
 //! | a batch or a read that meets an intent takes a stamp, and waits in the same way | it splits the order of two rounds |
@@ -24,6 +25,9 @@ use pinion_wal::LogIndex;
 use super::{BatchNumber, Claim, Gate, KeySet, Stage};
 use crate::group::{Group, Moment, refuse};
 use crate::limits::{INTENT_BYTES_MAX, INTENTS_MAX, OPEN_TRANSACTIONS_MAX};
+
+/// An intent of this age, in milliseconds, waits for a group that is unavailable.
+const STUCK_INTENT_MS: u64 = 2_000;
 
 /// The position of a request among the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +129,12 @@ impl Gate {
         self.intents.iter().any(|intent| intent.holds_back(&claim.keys, claim.order)) && !planted::is(bug)
     }
 
+    /// The intents that a claim waits for: when each began, and its keys.
+    pub(super) fn intents_before<'a>(&'a self, claim: &'a Claim) -> impl Iterator<Item = (Mono, &'a KeySet)> {
+        let intents = self.intents.iter().filter(|intent| intent.holds_back(&claim.keys, claim.order));
+        intents.map(|intent| (intent.since, &intent.keys))
+    }
+
     /// Notes the timestamp of a record that is being proposed.
     pub(in crate::group) fn note_stamp(&mut self, batch: BatchNumber, at: Timestamp, since: Mono) {
         if let Some(intent) = self.intents.iter_mut().rfind(|intent| intent.intend == batch) {
@@ -169,10 +179,10 @@ impl Group {
         let keys = intend.keys.as_chunks::<KEY_BYTES>().0.iter();
         let keys = keys.map(|&[position @ .., window]| (u64::from_le_bytes(position), window));
         let mut vote = Vote::default();
-        for lock in locks.iter().filter(|_| !planted::is("intent-ignores-lock")) {
-            for (_, window) in
-                keys.clone().filter(|(position, _)| lock.keys.overlaps(&KeySet::One(*position)))
-            {
+        let locked = locks.iter().filter(|_| !planted::is("intent-ignores-lock")).map(|lock| &lock.keys);
+        let stuck = gate.intents.iter().filter(|intent| intent.since.plus_millis(STUCK_INTENT_MS) <= now);
+        for held in locked.chain(stuck.map(|intent| &intent.keys)) {
+            for (_, window) in keys.clone().filter(|(position, _)| held.overlaps(&KeySet::One(*position))) {
                 vote.dropped |= 1 << (u32::from(window) % Windows::BITS);
             }
         }

@@ -1,4 +1,4 @@
-//! Ends the wait of requests that an old lock holds back.
+//! Ends the wait of requests that an old lock or an old intent holds back.
 //!
 //! A batch or a lock request serves many clients, and only its origin can tell them apart. So the origin gets it
 //! back, and lets only the clients of the locked keys wait.
@@ -45,12 +45,16 @@ impl Group {
         let locks = earlier.iter().filter(|other| {
             other.owner.is_some() && other.conflicts(claim) && !other.admits_lock(claim, time_ms)
         });
+        let holders = locks.map(|lock| (lock.locked_at, &lock.keys)).chain(self.gate.intents_before(claim));
+        let holders = Vec::from_iter(holders.map(|(since, keys)| (since.plus_millis(OLD_LOCK_MS), keys)));
         // A lock on the whole group leaves no other keys.
-        if claim.is_patient || locks.clone().chain([&*claim]).any(Claim::has_all_keys) {
+        if claim.is_patient
+            || claim.has_all_keys()
+            || holders.iter().any(|(_, keys)| matches!(keys, KeySet::All))
+        {
             return false;
         }
-        let old_at = |lock: &Claim| lock.locked_at.plus_millis(OLD_LOCK_MS);
-        let first = locks.clone().map(old_at).min();
+        let first = holders.iter().map(|&(old_at, _)| old_at).min();
         if first.is_none_or(|at| now < at) {
             first.into_iter().for_each(|at| self.gate.look_again_at(at));
             return false;
@@ -58,7 +62,7 @@ impl Group {
         let is_refused = match &claim.stage {
             Stage::Requested(request) if let Some(mut positions) = claim.keys.positions() => {
                 positions.retain(|&at| {
-                    locks.clone().any(|lock| old_at(lock) <= now && lock.keys.overlaps(&KeySet::One(at)))
+                    holders.iter().any(|&(old_at, keys)| old_at <= now && keys.overlaps(&KeySet::One(at)))
                 });
                 claim.send_back(request.to, positions, out);
                 return true;

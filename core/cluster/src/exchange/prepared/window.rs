@@ -36,6 +36,8 @@ pub struct WindowWrite<'a, W> {
     pub program: &'a Program<'a>,
     /// The positions of its keys.
     pub positions: &'a [u64],
+    /// Whether its client tracks keys, so that its reply must follow its invalidations.
+    pub is_tracked: bool,
     pub recipient: W,
 }
 
@@ -153,10 +155,16 @@ impl<C: Collector> Context<'_, C> {
             Program::Operation(operation) => window.operations.extend_from_slice(operation.bytes()),
             Program::Read(_) | Program::Reap(_) => unreachable!("a window has only the writes of clients"),
         }
-        window.has_results |= !matches!(
-            write.program,
-            Program::Command(Command::Set { when: SetWhen::Always, expire: Expire::Clear, get: false, .. })
-        );
+        window.has_results |= write.is_tracked
+            || !matches!(
+                write.program,
+                Program::Command(Command::Set {
+                    when: SetWhen::Always,
+                    expire: Expire::Clear,
+                    get: false,
+                    ..
+                })
+            );
         window.positions.extend_from_slice(write.positions);
         let (end, positions_end) = (window.operations.len(), window.positions.len());
         window.commands.push(Staged { place: write.place, end, positions_end, recipient: write.recipient });

@@ -7,6 +7,7 @@
 //!
 //! The writes of a window that its round has not executed come back too. They run *stepwise*, each after the reply to the
 //! one before. As jobs they would take locks, and those would make later rounds drop their windows in turn.
+//! Only a long window runs as jobs, because each step costs a sync.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +18,20 @@ use pinion_state::{Displaced, Keyspace, Reply, ReplyError};
 
 use super::{ReplyRouter, SequenceNumber, Step, Waiter};
 use crate::connection::conn::Way;
-use crate::connection::conn::order::EARLIER_COMMAND_FAILED;
+use crate::connection::conn::order::{EARLIER_COMMAND_FAILED, Run};
 
 /// A read of many pages begins again after this pause, in milliseconds.
 const PAUSE_MS: u64 = 5;
+
+/// A window with more writes than this runs again as jobs.
+const STEPS_MAX: usize = 32;
 
 /// What has to run again.
 pub(crate) enum Rerun {
     /// It becomes a job of the coordinator, which takes any keys and keeps the order of a connection.
     Job { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf },
-    /// It goes to its group as a plain write.
-    Step { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf },
+    /// A write of a window, which must not follow a failed one. It becomes a job, or else a plain write.
+    Write { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf, is_job: bool },
     /// A read of many pages begins anew. Its flight is still held.
     Pages { gathering: u32, flight: u32 },
 }
@@ -55,7 +59,12 @@ impl ReplyRouter {
             }
             _ => return self.finish(waiter, flight, Reply::Error(Displaced::REFUSAL)),
         };
-        let rerun = Rerun::Job { waiter, keyspace: request.keyspace, operation: request.operation.into() };
+        let (keyspace, operation) = (request.keyspace, request.operation.into());
+        let rerun = if self.conns.get(conn).is_some_and(|it| it.order.run == Run::Window) {
+            Rerun::Write { waiter, keyspace, operation, is_job: true }
+        } else {
+            Rerun::Job { waiter, keyspace, operation }
+        };
         self.keep_displaced(conn, Entry { place, flight, rerun, not_before: Some(Mono(0)) });
     }
 
@@ -70,8 +79,9 @@ impl ReplyRouter {
         let Waiter::Conn { conn, place, .. } = waiter else {
             unreachable!("a window has the commands of a connection")
         };
-        self.counters.stepwise_writes += 1;
-        let rerun = Rerun::Step { waiter, keyspace, operation: operation.into() };
+        let is_job = self.conns.get(conn).is_some_and(|it| it.ring.len() > STEPS_MAX);
+        self.counters.stepwise_writes += u64::from(!is_job);
+        let rerun = Rerun::Write { waiter, keyspace, operation: operation.into(), is_job };
         self.keep_displaced(conn, Entry { place, flight, rerun, not_before: Some(Mono(0)) });
     }
 
@@ -114,13 +124,13 @@ impl ReplyRouter {
                 self.conns.get(conn).is_some_and(|it| !it.ring.is_abandoned() && !it.order.has_failed_window);
             for Entry { place, flight, rerun, .. } in entries.drain(..count) {
                 match rerun {
-                    Rerun::Step { .. } if !may_step && !planted::is("failed-write-ignored") => {
+                    Rerun::Write { .. } if !may_step && !planted::is("failed-write-ignored") => {
                         self.fill_counted(conn, place, flight, |encoder| {
                             encoder.error(EARLIER_COMMAND_FAILED.as_bytes())
                         });
                         continue;
                     }
-                    Rerun::Job { .. } | Rerun::Step { .. } => self.flights.release(flight),
+                    Rerun::Job { .. } | Rerun::Write { .. } => self.flights.release(flight),
                     Rerun::Pages { .. } => {}
                 }
                 reruns.push((conn, rerun));
@@ -139,8 +149,10 @@ impl ReplyRouter {
         for place in connection.ring.awaited_places() {
             let parts = entries[count..].iter().take_while(|entry| entry.place == place).count();
             match entries.get_mut(count).filter(|_| parts > 0) {
-                Some(Entry { rerun: Rerun::Job { .. }, .. }) => count += parts,
-                Some(Entry { rerun: Rerun::Step { .. }, .. }) if connection.order.has_failed_window => {
+                Some(Entry { rerun: Rerun::Job { .. } | Rerun::Write { is_job: true, .. }, .. }) => {
+                    count += parts
+                }
+                Some(Entry { rerun: Rerun::Write { .. }, .. }) if connection.order.has_failed_window => {
                     count += parts
                 }
                 // Steps and pages do not keep their order with jobs.

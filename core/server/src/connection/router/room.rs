@@ -192,7 +192,7 @@ impl Connections {
 }
 
 impl crate::connection::conn::Connection {
-    /// Remembers the size of a nested reply, if it is a whole collection.
+    /// Remembers the size of a reply, if its command may return a whole collection.
     pub(super) fn note_collection(&mut self, command: CommandId, bytes: usize) {
         if command.has(Class::READS_COLLECTION) {
             self.collection_bytes = Some(bytes.max(self.collection_bytes.unwrap_or(0) / 2));
