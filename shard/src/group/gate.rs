@@ -481,7 +481,7 @@ impl Group {
             && !self.gate.intents.is_empty()
             && (claim.order.is_some()
                 || self.gate.has_intent_on(&claim.keys)
-                || earlier.iter().any(|other| other.is_stamped_write() && other.keys.overlaps(&claim.keys)));
+                || earlier.iter().any(|other| other.may_precede_round() && other.keys.overlaps(&claim.keys)));
         let is_free = claim.since().is_some()
             && self.gate.is_restored
             && self.is_next(claim, earlier, meets_round, moment, time_ms);

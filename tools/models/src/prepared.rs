@@ -16,7 +16,7 @@
 //! | a read of one key waits for the intents that it finds | `ReadPassesIntent` |
 //! | any other lone request that meets an intent takes a stamp, without a `Prepare` | `WritePassesIntent`, `ReadOfTwoKeys…` |
 //! | it takes no stamp while it waits for a lock | `StampTakenBehindLock` |
-//! | a read also waits for the stamped writes that are not applied | `ReadPassesUnappliedWrite` |
+//! | while a group has intents, a read also waits for unapplied writes | `ReadPassesUnappliedWrite` |
 //! | a validated read fails where a lone read would wait | `ValidationIgnoresIntent` |
 //! | locks and hand-overs wait for intents | `LockPassesIntent`, `FencePassesIntent` |
 //! | a question that finds no record is logged, and bars all rounds up to its own | `ProbeBarsNothing`, `BarNotReplicated` |

@@ -101,6 +101,20 @@ fn every_kind_of_request_follows_acknowledged_sets() {
     }
 }
 
+/// T15: a round may follow that write, and other groups can show the round first.
+#[test]
+fn a_read_waits_for_an_unapplied_write_while_its_group_has_an_intent() {
+    for (request, expected) in [("GET {@1}x", "new"), ("MGET {@1}x @0", "*2 new $-1")] {
+        let mut scene = Scene::new(453);
+        (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
+        scene.send(1, "SET {@1}x new");
+        wait(&mut scene, 2);
+        scene.send(0, "SET @1 1, SET @2 2");
+        wait(&mut scene, 3);
+        assert_eq!(scene.ask(1, request), expected);
+    }
+}
+
 /// T9: the origin then sends the writes one by one.
 #[test]
 fn recovery_aborts_a_round_and_bars_its_late_part() {

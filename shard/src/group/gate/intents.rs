@@ -9,7 +9,7 @@
 //! | a resolve waits while a request for its keys may get a lower stamp | two groups order two rounds differently |
 //! | a batch or a read that meets an intent takes a stamp, and waits in the same way | it splits the order of two rounds |
 //! | it takes no stamp while it waits for a lock | a resolve waits for a lock |
-//! | a read waits until the resolves and the stamped writes before it are applied | it misses a write that another group has shown |
+//! | while there are intents, a read waits until the resolves and writes before it are applied | it misses a write that another group has shown |
 //! | a refused resolve takes all later requests with it | they overtake it |
 
 use pinion_io::{Mono, planted};
@@ -105,9 +105,11 @@ impl Claim {
         self.order.is_some() && matches!(self.stage, Stage::Held { .. }) && self.keys.overlaps(keys)
     }
 
-    /// Whether it is a write that a round may follow, although that round was prepared first.
-    pub(super) const fn is_stamped_write(&self) -> bool {
-        self.order.is_some() && !self.is_shared
+    /// Whether it is an unapplied write that a round may follow.
+    pub(super) const fn may_precede_round(&self) -> bool {
+        !self.is_shared
+            && self.owner.is_none()
+            && (self.order.is_some() || matches!(self.stage, Stage::Logged { .. }))
     }
 }
 
@@ -119,8 +121,8 @@ impl Gate {
 
     /// The keys whose applied rows a read must not use, because of rounds.
     pub(super) fn intended_keys(&self) -> impl Iterator<Item = &KeySet> {
-        let stamped = self.claims.iter().filter(|claim| claim.is_stamped_write()).map(|claim| &claim.keys);
-        self.intents.iter().map(|intent| &intent.keys).chain(stamped)
+        let writes = self.claims.iter().filter(|claim| !self.intents.is_empty() && claim.may_precede_round());
+        self.intents.iter().map(|intent| &intent.keys).chain(writes.map(|claim| &claim.keys))
     }
 
     /// Whether a batch or a read must wait for a resolve that has not passed.

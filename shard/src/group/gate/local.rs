@@ -41,6 +41,7 @@ impl Group {
             (writes || !claim.is_shared)
                 && (claim.owner.is_some()
                     || claim.order.is_some()
+                    || !writes && !self.gate.intents.is_empty() && claim.may_precede_round()
                     || matches!(claim.stage, Stage::Held { batch: Some(_), .. }))
                 && claim.keys.overlaps(&key)
         };

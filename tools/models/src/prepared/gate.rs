@@ -27,8 +27,6 @@ pub struct Claim {
     pub stage: Stage,
     /// The claims that a read found at its arrival, as [`Holder::number`]s.
     pub awaited: Set,
-    /// Whether it is a lone window that has taken a stamp.
-    pub has_stamp: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -66,7 +64,7 @@ impl Holder {
 
 impl Claim {
     pub const fn new(holder: Holder, access: Access) -> Self {
-        Self { holder, access, stage: Stage::Waiting, awaited: Set::EMPTY, has_stamp: false }
+        Self { holder, access, stage: Stage::Waiting, awaited: Set::EMPTY }
     }
 }
 
@@ -93,8 +91,7 @@ impl Group {
     }
 
     pub fn issue_stamp(&mut self, holder: Holder) {
-        let claim = self.claim(holder).expect("the claim exists");
-        (claim.stage, claim.has_stamp) = (Stage::Issued(NEWEST_STAMP), !holder.is_intent());
+        self.claim(holder).expect("the claim exists").stage = Stage::Issued(NEWEST_STAMP);
     }
 
     pub fn hear_stamp(&mut self, holder: Holder) {
@@ -222,12 +219,15 @@ impl Prepared {
 
     /// The claims whose writes a read of these keys must see.
     ///
-    /// An intent may be ordered after a stamped write that is not applied, and other groups can reveal that order.
-    /// Any other write precedes the `Prepare` in the log.
+    /// An intent may be ordered after a write that is not applied. Other groups can reveal that order, so a
+    /// read waits for such writes while its group has any intent.
     pub(super) fn awaited(&self, group: &Group, access: Access, sees_intents: bool) -> Set {
+        let has_intents = group.claims.iter().any(|claim| claim.holder.is_intent());
         let is_awaited = |claim: &&Claim| match claim.holder {
             Holder::Round(_) => sees_intents,
-            Holder::Lone(_) => claim.has_stamp && !self.has(Bug::ReadPassesUnappliedWrite),
+            Holder::Lone(_) => {
+                has_intents && claim.stage != Stage::Waiting && !self.has(Bug::ReadPassesUnappliedWrite)
+            }
             Holder::Lock(_) => claim.stage == Stage::Logged,
             Holder::Read(_) | Holder::Fence => false,
         };
