@@ -460,7 +460,7 @@ impl Coordinator {
     /// If the core `is_short_of_memory`, a batch of reads drops its long replies, and those jobs run again later.
     pub fn finish_batches(&mut self, is_short_of_memory: bool, counters: &mut Counters) -> Vec<Finished> {
         let (mut finished, now, contested) = (Vec::new(), self.link.now(), self.link.take_contested());
-        let mut failed: FxHashMap<Client, u64> = FxHashMap::default();
+        let mut failed: FxHashMap<Client, pipelines::Failure> = FxHashMap::default();
         for Ended { is_appended, verdicts, lookups, link } in self.ended.take() {
             let at = self.running.iter().position(|running| Rc::ptr_eq(&running.is_appended, &is_appended));
             let Running { lane, begun, is_shared, .. } =
@@ -499,7 +499,10 @@ impl Coordinator {
                 if let Some(reply) = queued.conclude(verdict, &self.link, begun, &contested) {
                     counters.transactions += 1;
                     if queued.position != Position::Unordered && pipelines::stops_pipeline(&reply) {
-                        failed.entry(queued.conn).or_insert(queued.number);
+                        let has_timed_out = queued.until.is_some_and(|until| until <= now);
+                        failed
+                            .entry(queued.conn)
+                            .or_insert(pipelines::Failure { number: queued.number, has_timed_out });
                     }
                     if matches!(lane, Lane::Retries { .. }) && reply.is_ok() {
                         recovered.insert(queued.conn);
@@ -523,7 +526,7 @@ impl Coordinator {
             self.next_start = (!self.queue.is_empty()).then_some(now);
         }
         if !failed.is_empty() {
-            self.refuse_later_writes(&failed);
+            self.refuse_later_jobs(&failed);
         }
         finished.append(&mut self.pipelines.refused);
         if self.queue.is_empty() {
@@ -546,10 +549,6 @@ fn opens_at(running: &[Running], lane: Lane) -> Option<Mono> {
 }
 
 impl Queued {
-    fn is_ordered_write(&self) -> bool {
-        self.position != Position::Unordered && !self.job.is_shared
-    }
-
     /// Returns the reply, or prepares the job for its next run.
     fn conclude(
         &mut self,

@@ -533,7 +533,7 @@ impl Core {
         connections.show_to_monitors(outbox);
         connections.disconnect_under_pressure(outbox);
         connections.check_timeouts(&live.clients);
-        let more = connections.settle(&live.clients, outbox);
+        let more = connections.settle(&live.clients, live.request_timeout_ms, outbox);
         let end = clock.counter();
         let mut record = clock.tracking.then(|| Record {
             slow,

@@ -3,6 +3,7 @@
 //! | rule | reason |
 //! |---|---|
 //! | after a job has failed, the later writes are refused | what takes effect is a prefix of the pipeline (T15) |
+//! | after a timeout, the later reads are refused too | each might take another timeout |
 //! | no job starts while its client has many unread replies | the size of a reply shows only after the job has run |
 
 use pinion_io::{Mono, planted};
@@ -49,6 +50,12 @@ pub(super) fn has_exceeded_limit(reply: &[u8]) -> bool {
     matches!(parts(reply).next(), Some(Part::Failure(text)) if text.starts_with(b"TOOLONG "))
 }
 
+/// The first job of a pipeline that has failed.
+pub(super) struct Failure {
+    pub number: u64,
+    pub has_timed_out: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Pipelines {
     /// By core and connection slot: the generation of a connection whose pipeline has failed. Another core
@@ -80,16 +87,18 @@ impl Coordinator {
         self.pipelines.stopped.insert((core, conn.slot), conn.generation);
     }
 
-    /// Ends the writes that follow failed jobs. `failed` has the client and the number of each failed job.
+    /// Ends the writes that follow failed jobs, and the reads that follow a timeout.
     #[cold]
-    pub(super) fn refuse_later_writes(&mut self, failed: &FxHashMap<Client, u64>) {
+    pub(super) fn refuse_later_jobs(&mut self, failed: &FxHashMap<Client, Failure>) {
         if planted::is("failed-write-ignored") {
             return;
         }
         failed.keys().for_each(|&client| self.stop_pipeline(client));
         self.queue.retain(|queued| {
-            let is_refused = queued.is_ordered_write()
-                && failed.get(&queued.conn).is_some_and(|&number| number < queued.number);
+            let is_refused = queued.position != Position::Unordered
+                && failed.get(&queued.conn).is_some_and(|failure| {
+                    failure.number < queued.number && (failure.has_timed_out || !queued.job.is_shared)
+                });
             if is_refused {
                 assert!(!queued.is_running, "the jobs of a connection run in one batch at a time");
                 self.queued_bytes -= queued.job.bytes;

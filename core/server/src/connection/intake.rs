@@ -145,6 +145,9 @@ pub fn receive(server: &mut impl Server, conn: ConnId, bytes: &[u8], ticks: u64)
         return conns.router.list(conn);
     }
     connection.arrivals.begin(ticks);
+    if connection.ring.is_empty() {
+        connection.order.busy_since = conns.now.mono;
+    }
     if !connection.input.is_empty() {
         connection.input.extend_from_slice(bytes);
         conns.router.counters.input_held_bytes += bytes.len() as u64;

@@ -8,9 +8,9 @@ use super::conn::Phase;
 
 impl Connections {
     /// Settles every connection to which something happened. Answers whether input waits that could be parsed at once.
-    pub fn settle(&mut self, rules: &ClientRules, outbox: &mut Outbox) -> bool {
+    pub fn settle(&mut self, rules: &ClientRules, timeout_ms: u64, outbox: &mut Outbox) -> bool {
         let mut listed = std::mem::take(&mut self.router.listed);
-        listed.drain(..).for_each(|conn| self.settle_one(conn, rules, outbox));
+        listed.drain(..).for_each(|conn| self.settle_one(conn, rules, timeout_ms, outbox));
         if self.router.listed.is_empty() {
             self.router.listed = listed;
         }
@@ -21,7 +21,7 @@ impl Connections {
         relieved || self.has_next()
     }
 
-    fn settle_one(&mut self, conn: ConnId, rules: &ClientRules, outbox: &mut Outbox) {
+    fn settle_one(&mut self, conn: ConnId, rules: &ClientRules, timeout_ms: u64, outbox: &mut Outbox) {
         let crowded = self.router.is_crowded();
         let Some(connection) = self.router.conns.get_mut(conn) else { return };
         connection.listed = false;
@@ -39,7 +39,7 @@ impl Connections {
         connection.read_window.take_if(|_| connection.ring.is_empty());
         let mut withheld = None;
         if connection.order.is_active()
-            && let Some(until) = connection.end_pipeline(self.now.mono)
+            && let Some(until) = connection.end_pipeline(self.now.mono, timeout_ms)
         {
             outbox.wake_at(until);
             withheld = Some(connection.out.pop());

@@ -10,8 +10,9 @@
 //!
 //! Waiting costs a sync per command. The coordinator keeps the order of its jobs, and commits hundreds at once.
 //!
-//! After a command has failed, the later writes, scripts and messages of its pipeline are refused. The
-//! coordinator does the same for the jobs that it has queued.
+//! After a command has failed, the later writes, scripts and messages of its pipeline are refused. After a timeout,
+//! its reads are refused too, because each might take another timeout. The coordinator does the same for the jobs
+//! that it has queued.
 
 use pinion_cluster::routing::route::Route;
 use pinion_command::transaction::Transaction;
@@ -403,7 +404,7 @@ impl Core {
         Ok(false)
     }
 
-    /// Whether a command is a write, script or message that must be refused, because an earlier one has failed.
+    /// Whether a command must be refused, because an earlier one has failed.
     #[cold]
     fn follows_failure(
         &mut self,
@@ -420,6 +421,9 @@ impl Core {
                     self.connections.transaction(conn).is_some_and(|it| it.is_open() && !it.is_aborted())
                 }
                 Action::Script(ScriptAsk::Run { .. }) => true,
+                _ if self.connection(conn).order.has_timed_out && access_of(action) != Access::Nothing => {
+                    true
+                }
                 _ => run == Run::Messages || may_write(Label::of(command, request)),
             }
     }

@@ -4,9 +4,9 @@ use pinion_cluster::coordinator::{Job, Position};
 use pinion_cluster::routing::route::{Owners, Routes};
 use pinion_command::transaction::Transaction;
 use pinion_io::Mono;
+use pinion_state::Command;
 use pinion_state::operation::Encode;
 use pinion_state::operation::keyspace::Write;
-use pinion_state::{Command, Reply, ReplyError};
 
 use super::Core;
 use crate::connection::router::Rerun;
@@ -75,10 +75,7 @@ impl Core {
             };
             if self.cluster.has_scopes() && operation == (Write { command: Command::FlushAll }).encode() {
                 // The client meant the slots that its group had, and the new routes do not show them.
-                let router = &mut self.connections.router;
-                let flight = router.flights.start(None);
-                router.flights.join(flight, waiter);
-                router.deliver(flight, 0, Reply::Error(ReplyError::TryAgain));
+                self.connections.router.fail_unsent(waiter);
                 continue;
             }
             let job = Job::of_operation(&self.coordinator.link, keyspace, operation);

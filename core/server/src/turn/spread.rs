@@ -190,6 +190,10 @@ impl Core {
                 let (archive, waiter, joined) = self.read_window(conn).get(conn, number);
                 let archive = archive.to_vec();
                 *joined = None;
+                if self.connection(conn).order.has_timed_out {
+                    self.connections.router.fail_unsent(waiter);
+                    continue;
+                }
                 let read = Read::open(&archive).expect("it was archived here");
                 let mut span = Span::default();
                 read.for_each_key(|key| span.add(key));

@@ -104,3 +104,25 @@ fn an_unvalidated_read_is_caught() {
     let test = "nodes::validated_reads::a_read_that_finds_a_change_is_followed_by_newer_reads";
     pinion_io::planted::assert_caught("changed-read-accepted", &[test]);
 }
+
+/// O8
+#[test]
+fn a_pipeline_without_progress_ends_after_one_timeout() {
+    for commands in [
+        "GET @1, GET @2, ".repeat(10),
+        "GET @1, SET @2 x, ".repeat(10),
+        "MGET @1 @2, GET @2, GET @1, ".repeat(6),
+        "DBSIZE, WATCH @1, ".repeat(3),
+    ] {
+        let mut scene = Scene::new(454);
+        assert_eq!(scene.ask(0, "CONFIG SET request-timeout 3000"), "+OK");
+        (1..3).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
+        scene.wait(3_000);
+        let begun = scene.cluster.now();
+        let replies = read(&mut scene, &format!("{commands}PING"));
+        assert_eq!(replies.matches("-TRYAGAIN").count(), commands.matches(", ").count(), "{replies}");
+        assert!(replies.ends_with(" +PONG"), "{replies}");
+        let millis = scene.cluster.now().nanos_since(begun) / 1_000_000;
+        assert!((3_000..8_000).contains(&millis), "{millis} ms for {commands}");
+    }
+}

@@ -73,6 +73,10 @@ pub struct Order {
     /// Whether a command has failed since the last window began.
     pub has_failed_window: bool,
     pub failed: Failed,
+    /// Whether that failure has ended a whole `request-timeout` without a reply. The later reads are then refused too.
+    pub has_timed_out: bool,
+    /// When a command last arrived while no reply was owed.
+    pub busy_since: Mono,
     last_failure: Failure,
     /// When the failed pipeline ends, unless more of it arrives. `None` while nothing has followed the failure.
     quiet_at: Option<Mono>,
@@ -95,7 +99,7 @@ impl Order {
     /// Whether the current pipeline has waited, runs as jobs or has failed.
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.has_waited || self.is_batching || self.failed != Failed::None
+        self.has_waited || self.is_batching || self.has_timed_out || self.failed != Failed::None
     }
 
     /// Notes that a command of `next` waits for the earlier ones. Jobs are faster than many short runs.
@@ -192,13 +196,14 @@ impl Connection {
     /// The rest of a failed pipeline may still be on its way. This then returns when to look again, and the
     /// caller withholds the last byte of output. So a client cannot repeat its pipeline too early.
     #[cold]
-    pub(crate) fn end_pipeline(&mut self, now: Mono) -> Option<Mono> {
+    pub(crate) fn end_pipeline(&mut self, now: Mono, timeout_ms: u64) -> Option<Mono> {
         let (is_drained, is_unread) = (self.input.is_empty() && !self.paused, self.may_be_deadlocked());
         let order = &mut self.order;
         if is_drained && self.ring.is_empty() {
             (order.has_waited, order.is_batching) = (false, false);
         }
         if order.failed == Failed::None {
+            order.has_timed_out &= !self.ring.is_empty();
             return None;
         }
         if self.paused || order.later_bytes > order.quiet_at.map_or(0, |_| QUIET_BYTES) {
@@ -209,7 +214,11 @@ impl Connection {
             Failure::Unsent(place) if self.ring.label_of(place).is_some() => return None,
             // A client that does not read has not seen the error.
             Failure::Sent { .. } if !is_unread => {}
-            _ => order.last_failure = Failure::Sent { at: now, earlier_bytes: self.input.len() },
+            failure => {
+                let is_late = now >= order.busy_since.max(self.taken_at).plus_millis(timeout_ms);
+                order.has_timed_out |= is_late && matches!(failure, Failure::Unsent(_)) && !is_unread;
+                order.last_failure = Failure::Sent { at: now, earlier_bytes: self.input.len() };
+            }
         }
         // A connection that many callers share may never be quiet.
         let is_old = matches!(order.last_failure, Failure::Sent { at, earlier_bytes: 0 } if now >= at.plus_millis(FAILURE_KEPT_MS));
@@ -217,6 +226,7 @@ impl Connection {
             return quiet_at;
         }
         (order.failed, order.last_failure) = (Failed::None, Failure::None);
+        order.has_timed_out &= !self.ring.is_empty();
         (order.quiet_at, order.later_bytes) = (None, 0);
         // The coordinator forgets the failure only at a job that follows no other.
         if let Some(fence) = &mut self.fence {

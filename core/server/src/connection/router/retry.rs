@@ -74,6 +74,13 @@ impl ReplyRouter {
         is_rerun
     }
 
+    /// Answers TRYAGAIN to a request that has come back, and is not sent again.
+    pub(crate) fn fail_unsent(&mut self, waiter: Waiter) {
+        let flight = self.flights.start(None);
+        self.flights.join(flight, waiter);
+        self.deliver(flight, 0, Reply::Error(ReplyError::TryAgain));
+    }
+
     /// A retry goes to the leader, whose state may be newer than the replica's.
     pub(super) fn note_retry(&mut self, waiter: Waiter) {
         if let Waiter::Conn { conn, place, .. } = waiter
