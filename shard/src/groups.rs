@@ -414,7 +414,11 @@ impl Groups {
         }
         // A renewal that was due and did not happen is tried again, not at once for ever.
         let soon = self.env.now.mono.plus_millis(1);
-        let oracle = self.oracle.as_ref().filter(|_| writable).and_then(Oracle::next_deadline);
+        let oracle = self
+            .oracle
+            .as_ref()
+            .filter(|_| writable || self.may_log_ceiling())
+            .and_then(Oracle::next_deadline);
         let oracle = oracle.map(|due| due.max(soon));
         // Memory is freed by tasks, which tell nobody.
         let starved = (is_starved && is_flushing).then_some(soon);

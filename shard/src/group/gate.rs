@@ -34,6 +34,7 @@ use std::rc::Rc;
 
 use intents::{Intent, Order};
 use locks::Request;
+pub(super) use locks::record_of;
 use pinion_io::Mono;
 use pinion_io::planted;
 use pinion_lsm::Timestamp;

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
-use pinion_state::{RangeId, Replies, Reply, ReplyError, Stamp};
+use pinion_state::operation::transaction::Decoded;
+use pinion_state::{BatchBuf, RangeId, Replies, Reply, ReplyError, Stamp};
 use pinion_wal::LogIndex;
 
+use super::gate::record_of;
 use super::waiting::{BatchLocation, BatchNumber, Point};
 use super::{Group, Moment, Pending, Proposed, refuse};
 use crate::clock::{Issued, NoTime};
@@ -17,8 +19,11 @@ impl Group {
         if self.pending.is_empty() {
             return;
         }
-        if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()).or(moment.refuse) {
+        if let Some(error) = self.state.refusal().or_else(|| self.elsewhere()) {
             return self.refuse_pending(Mono(u64::MAX), error, out);
+        }
+        if let Some(error) = moment.refuse {
+            return self.propose_endings(error, moment, out);
         }
         while !self.pending.is_empty() && self.leads_ready() && self.knows_slots() {
             if self.propose_one(moment).is_err() {
@@ -27,6 +32,25 @@ impl Group {
         }
         if !self.pending.is_empty() {
             self.refuse_overdue(moment, ReplyError::TryAgain, out);
+        }
+    }
+
+    /// Why the records that end transactions and rounds are refused, if they are. A sole voter logs them on a full
+    /// disk too, in the room that the log keeps back. Their keys could otherwise not be read until space is freed.
+    pub(super) fn refusal_of_endings(&self, moment: &Moment<'_>) -> Option<ReplyError> {
+        let may_end = || self.commits_alone() && self.leads_ready() && moment.allocator.issues(moment.mono);
+        moment.refuse.filter(|error| *error != ReplyError::NoSpace || !may_end())
+    }
+
+    /// Refuses the pending batches, except those that may still end a transaction or a round.
+    #[cold]
+    fn propose_endings(&mut self, error: ReplyError, moment: &Moment<'_>, out: &mut dyn Replies) {
+        let one_at_a_time = Moment { entry_bytes_max: 0, ..*moment };
+        while let Some(Pending { batch, .. }) = self.pending.front() {
+            let may_end = ends_transaction(batch) && self.refusal_of_endings(moment).is_none();
+            if !may_end || self.propose_one(&one_at_a_time).is_err() {
+                self.refuse_first(error, out);
+            }
         }
     }
 
@@ -173,25 +197,41 @@ impl Group {
         self.proposed.iter_mut().filter(|it| it.index > submitted).for_each(|it| it.give_up(&self.node, out));
     }
 
-    /// Refuses batches that came before `limit`. A resolve takes all later batches and the waiting reads with it,
-    /// because the gate has let them pass after it.
-    pub fn refuse_pending(&mut self, mut limit: Mono, error: ReplyError, out: &mut dyn Replies) {
+    /// Refuses batches that came before `limit`.
+    pub fn refuse_pending(&mut self, limit: Mono, error: ReplyError, out: &mut dyn Replies) {
         while self.pending.front().is_some_and(|pending| pending.since < limit) {
-            let Some(Pending { number, batch, .. }) = self.pending.pop_front() else { return };
+            self.refuse_first(error, out);
+        }
+    }
+
+    /// Refuses the oldest batch. A resolve takes all later batches and the waiting reads with it, because the gate has
+    /// let them pass after it.
+    fn refuse_first(&mut self, error: ReplyError, out: &mut dyn Replies) {
+        let mut takes_all = false;
+        while let Some(Pending { number, batch, .. }) = self.pending.pop_front() {
             self.pending_bytes -= batch.as_bytes().len();
             refuse(&batch, error, out);
             if batch.is_resolve() {
-                limit = Mono(u64::MAX);
+                takes_all = true;
                 self.gate.take_back_resolves(number);
-                while let Some(to) = self.waiting.next_overdue(limit) {
+                while let Some(to) = self.waiting.next_overdue(Mono(u64::MAX)) {
                     out.reply(to, Reply::Error(ReplyError::TryAgain));
                 }
             }
             let published = self.machine.apply.published();
             self.last_place = self.last_place.refused_after().not_before(published, self.served_time_ms);
             self.waiting.place(number, self.last_place);
+            if !takes_all {
+                break;
+            }
         }
     }
+}
+
+/// Whether a batch releases the locks or the intents of something that is logged.
+fn ends_transaction(batch: &BatchBuf) -> bool {
+    batch.is_resolve()
+        || matches!(record_of(batch), Some(Decoded::Resolve(_) | Decoded::Decide(_) | Decoded::Settle(_)))
 }
 
 /// Nothing can be proposed now: there is no timestamp, or this replica does not lead.

@@ -183,11 +183,11 @@ impl Groups {
         }
         self.report_offset(agreed);
         self.read_time();
-        let Some(oracle) = self.oracle.as_mut() else { return };
-        let group = &mut self.members[clock].group;
-        if self.env.wal.writable().is_err() {
+        if !self.may_log_ceiling() {
             return;
         }
+        let Some(oracle) = self.oracle.as_mut() else { return };
+        let group = &mut self.members[clock].group;
         let Some(due) = oracle.turn(now, group.lease.end()) else { return };
         // One that was proposed before the lease was lost and won again may be on its way still.
         let at = due.ceiling.max(group.proposed_to().plus(1));
@@ -197,6 +197,11 @@ impl Groups {
         } else {
             oracle.proposal_lost();
         }
+    }
+
+    /// A single node that starts on a full disk needs timestamps to end the transactions that a crash has left open.
+    pub(super) fn may_log_ceiling(&self) -> bool {
+        if self.env.peers.has_company() { self.env.wal.writable().is_ok() } else { self.env.wal.has_slack() }
     }
 
     /// When who waits for timestamps looks again. A sibling core that begins to issue them tells nobody; those of another node bring a turn.

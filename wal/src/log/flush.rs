@@ -476,6 +476,14 @@ impl Wal {
         if room { Ok(()) } else { Err(Unwritable::NoSpace) }
     }
 
+    /// Whether a few small entries may be appended, even if the log is not [writable](Self::writable). They use the first
+    /// half of the current segment, which no later start can use.
+    #[must_use]
+    pub fn has_slack(&self) -> bool {
+        self.writable().is_ok()
+            || self.poison.is_none() && self.blocks_left() * 2 >= self.options.segment_blocks()
+    }
+
     /// Why the log has stopped, if it has.
     #[must_use]
     pub const fn poisoned(&self) -> Option<&Poison> {

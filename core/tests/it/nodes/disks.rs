@@ -1,7 +1,14 @@
-//! Disks of followers that take nothing more.
+//! Disks that take nothing more.
 
-use super::leadership::{keys_led, spread};
+use pinion_testkit::disk::Faults;
+
+use super::leadership::{keys_led, slow_disk, spread};
+use super::prepared::standalone;
 use super::*;
+
+const WRITES: [&str; 2] =
+    ["APPEND @0 %, APPEND @1 %, APPEND @2 %", "MULTI, APPEND @0 %, APPEND @1 %, APPEND @2 %, EXEC"];
+const READS: &str = "STRLEN @0, STRLEN @1, STRLEN @2";
 
 fn set_capacity(cluster: &mut Cluster, node: usize, bytes: Option<u64>) {
     cluster.node_mut(node).and_then(|node| node.disk_mut()).expect("it runs").set_capacity(bytes);
@@ -34,4 +41,56 @@ fn writes_that_no_majority_takes_are_given_up() {
         "{length} of {done}"
     );
     assert_eq!(settled(&mut cluster, client, &format!("SET {key} v")), "+OK\r\n");
+}
+
+/// The log fills up between the two steps of a commit. Its second step must still release the keys.
+#[test]
+fn a_full_disk_leaves_no_key_of_a_single_node_locked() {
+    for seed in 0..24 {
+        let mut options = NodeOptions::small(1 + seed as u16 / 2 % 2, 4, seed);
+        options.rows.memtable_bytes_seal = 8 << 20;
+        let mut scene = standalone(options);
+        set_capacity(&mut scene.cluster, 0, Some(0));
+        let writes = WRITES[seed as usize % 2].replace('%', &"x".repeat(10 + 30 * seed as usize));
+        assert!((0..2_000).any(|_| scene.ask(0, &writes).contains('-')), "the log fills up");
+        let lengths = scene.ask(0, READS);
+        assert!(!lengths.contains('-'), "seed {seed}: {lengths}");
+        scene.cluster.crash(0, Pattern::Everything);
+        scene.cluster.restart(0);
+        scene.wait(3_000);
+        assert_eq!(scene.ask(0, READS), lengths, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_start_on_a_full_disk_ends_the_transactions_that_a_crash_has_left() {
+    for (seed, writes) in (175..191).zip(WRITES.iter().cycle()) {
+        let mut scene = standalone(NodeOptions::small(2, 4, seed));
+        slow_disk(&mut scene.cluster, 0, 20);
+        scene.send(0, &writes.replace('%', "x"));
+        let is_open = |_| {
+            scene.wait(1);
+            scene.open_transactions(|open| open.record_state.is_prepared()) > 0
+        };
+        assert!((0..100).any(is_open));
+        // With some seeds, the start finds the disk full before it has its first timestamps.
+        let faults =
+            Faults { slow_ppm: 200_000, slow_micros: 2_000, capacity_bytes: Some(0), ..Faults::default() };
+        scene.cluster.node_mut(0).and_then(|node| node.disk_mut()).expect("it runs").set_faults(faults);
+        // Each start takes a segment of the log.
+        assert!((0..8).any(|_| {
+            scene.cluster.crash(0, Pattern::Nothing);
+            scene.cluster.restart(0);
+            scene.wait(100);
+            scene
+                .cluster
+                .node(0)
+                .expect("it runs")
+                .machines()
+                .any(|core| core.owner().log().writable().is_err())
+        }));
+        assert_ne!(scene.open_transactions(|open| open.record_state.is_prepared()), 0);
+        let lengths = scene.ask(0, READS);
+        assert!([":0 :0 :0", ":1 :1 :1"].contains(&&*lengths), "seed {seed}: {lengths}");
+    }
 }

@@ -11,7 +11,12 @@ use super::*;
 
 /// A standalone node with two cores. Core 1 has the groups of keys 1 and 2.
 pub fn two_cores(seed: u64) -> Scene {
-    let mut cluster = Cluster::standalone(NodeOptions::small(2, 4, seed));
+    standalone(NodeOptions::small(2, 4, seed))
+}
+
+/// A standalone node with four groups, and keys in the last three in the order of their cores.
+pub fn standalone(options: NodeOptions) -> Scene {
+    let mut cluster = Cluster::standalone(options);
     cluster.run_until(3_000, |_| false);
     let routes = Routes::of(groups(&mut cluster, 0).layout());
     let mut owners = routes.groups().to_vec();

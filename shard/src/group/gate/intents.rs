@@ -244,12 +244,13 @@ impl Group {
     /// Removes the intents that are resolved, aborted or refused, and refuses the resolves that cannot go on.
     pub(super) fn end_intents(&mut self, moment: &Moment<'_>, out: &mut dyn Replies) {
         let (mut intents, overdue) = (std::mem::take(&mut self.gate.intents), self.overdue_before(moment));
+        let refusal = self.refusal_of_endings(moment);
         intents.retain_mut(|intent| {
             let last = if let Resolve::Passed(batch) = intent.resolve { batch } else { intent.intend };
             let stays = !self.has_applied(last, LogIndex(0))
                 || self.machine.apply.state().transactions.is_prepared(&intent.id);
-            if intent.held_since().is_some_and(|since| !stays || since < overdue || moment.refuse.is_some()) {
-                intent.refuse(moment.refuse.unwrap_or(ReplyError::TryAgain), out);
+            if intent.held_since().is_some_and(|since| !stays || since < overdue || refusal.is_some()) {
+                intent.refuse(refusal.unwrap_or(ReplyError::TryAgain), out);
             }
             stays
         });

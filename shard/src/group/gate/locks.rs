@@ -54,6 +54,13 @@ impl Gate {
     }
 }
 
+/// The record of a transaction that a batch holds.
+pub(in crate::group) fn record_of(batch: &BatchBuf) -> Option<Decoded<'_>> {
+    let (split, _) = Batch::split(batch.as_bytes()).ok()?;
+    let is_record = batch.is_record() && split.header.kind == Kind::Operations && split.header.count == 1;
+    Decoded::open(split.archives().next().filter(|_| is_record)?)
+}
+
 impl Group {
     /// The locks that transactions hold or await, oldest first.
     pub fn locks(&self, now: Mono) -> impl Iterator<Item = LockStatus> {
@@ -320,11 +327,8 @@ impl Group {
     /// Takes a batch with one record. It passes every claim, because others wait for it.
     #[inline(never)]
     pub(in crate::group) fn submit_record(&mut self, batch: BatchBuf, now: Mono, out: &mut dyn Replies) {
-        let split = Batch::split(batch.as_bytes()).ok().map(|(batch, _)| batch);
-        let split = split.filter(|batch| batch.header.kind == Kind::Operations && batch.header.count == 1);
-        let record = split.and_then(|batch| Decoded::open(batch.archives().next()?));
         let mut replacement = None;
-        let verdict = match record {
+        let verdict = match record_of(&batch) {
             Some(Decoded::Intend(intend)) => self.take_intend(intend, &batch, now).map(|it| replacement = it),
             Some(Decoded::Settle(_)) if self.configuration.members.level >= Level::RELEASE_0_4 => Ok(()),
             Some(Decoded::Prepare(Prepare { id, time_ms, .. })) => {

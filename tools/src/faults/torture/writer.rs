@@ -237,8 +237,11 @@ impl Writer {
         client.flush()?;
         for (key, read) in reads.iter().enumerate() {
             let name = key_name(self.number, key);
-            let Value::Bulk(found) = outcome(client, read.replies)? else {
-                return Err(Ended::Broken(Broken(format!("{name}: GET was not answered with a value"))));
+            let found = match outcome(client, read.replies)? {
+                Value::Bulk(found) => found,
+                other => {
+                    return Err(Ended::Broken(Broken(format!("{name}: GET was answered with {other:?}"))));
+                }
             };
             let outcome = self.registers[key].found(found.as_deref());
             outcome.map_err(|Broken(what)| Ended::Broken(Broken(format!("{name}: {what}"))))?;
