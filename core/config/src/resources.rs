@@ -90,7 +90,12 @@ impl Given {
     ) -> Result<(Vec<usize>, u64), ConfigError> {
         let budget_bytes = self.values.get("memory").and_then(|(_, text)| bytes(text));
         let cpus = self.value("cores", |text| parse_cpus(text, &resources.permitted_cpus))?;
-        let cpus = cpus.unwrap_or_else(|| resources.default_cpus(budget_bytes, warnings));
+        let is_member = matches!(self.listed_nodes(), Ok(Some(_)));
+        let cpus = cpus.unwrap_or_else(|| match resources.hardware.cpus[..] {
+            // One core orders pipelines in its own log. A second costs more than it adds, and clients need CPU time too.
+            [best, _] if !is_member => vec![best],
+            _ => resources.default_cpus(budget_bytes, warnings),
+        });
         let (least, most) = (MEMORY_BYTES_PER_CORE_MIN * cpus.len() as u64, resources.hardware.memory_bytes);
         let bounds = format!(
             "Each core needs {}, and {} is {}",
@@ -150,7 +155,8 @@ mod tests {
             (Resources { cpu_quota: Some(2.5), ..large() }, 2, 40 << 10, "CPU quota"),
             (Resources { cpu_quota: Some(0.1), ..large() }, 1, 40 << 10, "CPU quota"),
             (Resources { cpu_quota: Some(99.0), ..large() }, 64, 40 << 10, ""),
-            (machine(2, 1024), 2, 409, ""),
+            (machine(2, 1024), 1, 409, ""),
+            (machine(3, 1024), 3, 409, ""),
             (machine(64, 1000), 7, 672, "available memory"),
             (Resources { memory_high_bytes: Some(1000 * MIB), ..large() }, 7, 672, "available memory"),
             (Resources { address_space_bytes: Some(1 << 30), ..machine(8, 1024) }, 2, 409, "address space"),
@@ -160,6 +166,11 @@ mod tests {
             assert_eq!((cpus.len(), budget), (cores, budget_mib), "{resources:?}");
             assert!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty(), "{warnings}");
         }
+    }
+
+    #[test]
+    fn a_member_uses_both_of_two_cpus() {
+        assert_eq!(fit(&machine(2, 1024), &[("nodes", "127.0.0.1:7400")]).unwrap().0, [0, 1]);
     }
 
     #[test]

@@ -201,7 +201,7 @@ pub const SETTINGS: &[Setting] = &[
         "cores",
         Kind::Cpus,
         "LIST",
-        "all of the affinity mask, or as many as the CPU quota and the memory allow",
+        "all of the affinity mask, or as many as the CPU quota and the memory allow. A single node with two CPUs uses one",
         "CPUs to run on, such as 0,1 or 0-3. One thread is pinned to each",
     ),
     setting(
