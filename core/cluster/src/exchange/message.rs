@@ -444,7 +444,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 pub(crate) fn put_read(
     out: &mut Vec<u8>,
     (group, epoch): (GroupId, u64),
-    (flight, index): (u32, u32),
+    joined: (u32, u32),
     after: After,
     read: &Read<'_>,
 ) {
@@ -454,11 +454,22 @@ pub(crate) fn put_read(
         out.push(READ_IN_EPOCH);
         out.extend_from_slice(&epoch.to_le_bytes());
     }
+    put_read_body(out, group, joined, after, |out| read.archive(out));
+}
+
+#[inline(always)]
+fn put_read_body(
+    out: &mut Vec<u8>,
+    group: GroupId,
+    (flight, index): (u32, u32),
+    after: After,
+    archive: impl FnOnce(&mut Vec<u8>),
+) {
     for number in [group.0, flight, index, encode_after(after), 0] {
         put(out, number);
     }
     let at = out.len();
-    read.archive(out);
+    archive(out);
     let len = u32::try_from(out.len() - at).expect("limits bound every argument");
     out[at - 4..at].copy_from_slice(&len.to_le_bytes());
 }
@@ -468,16 +479,13 @@ pub(crate) fn put_read(
 pub(crate) fn put_validated_read(
     out: &mut Vec<u8>,
     (group, epoch): (GroupId, u64),
-    (flight, index): (u32, u32),
+    joined: (u32, u32),
     since: Since,
     archive: &[u8],
 ) {
     out.push(VALIDATED_READ);
     out.extend_from_slice([since.at.0, since.time_ms, epoch].map(u64::to_le_bytes).as_flattened());
-    out.extend_from_slice(
-        [group.0, flight, index, encode_after(After::Nothing)].map(u32::to_le_bytes).as_flattened(),
-    );
-    put_bytes(out, archive);
+    put_read_body(out, group, joined, After::Nothing, |out| out.extend_from_slice(archive));
 }
 
 pub fn put_changed(out: &mut Vec<u8>, Changed { flight, index, group, since }: Changed) {

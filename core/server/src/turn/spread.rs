@@ -108,9 +108,9 @@ impl Core {
         connection.wrote(self.cluster.routes.at(place).group);
         connection.order.has_failed_window &= connection.ring.len() > 1;
         let keyspace = Keyspace::of_database(connection.session.client.database);
-        let is_tracked = connection.session.client.tracking.is_some();
+        let is_observed = router.feed.interest.events || router.feed.interest.keys;
         let write =
-            WindowWrite { conn, keyspace, place, program, positions: &positions, is_tracked, recipient };
+            WindowWrite { conn, keyspace, place, program, positions: &positions, is_observed, recipient };
         let (link, timeout_ms) = (self.coordinator.link.clone(), self.live.request_timeout_ms);
         self.exchange().join_window(&write, &link, timeout_ms);
     }

@@ -36,8 +36,8 @@ pub struct WindowWrite<'a, W> {
     pub program: &'a Program<'a>,
     /// The positions of its keys.
     pub positions: &'a [u64],
-    /// Whether its client tracks keys, so that its reply must follow its invalidations.
-    pub is_tracked: bool,
+    /// Whether it may cause events or invalidations. Its reply must not precede them.
+    pub is_observed: bool,
     pub recipient: W,
 }
 
@@ -155,7 +155,7 @@ impl<C: Collector> Context<'_, C> {
             Program::Operation(operation) => window.operations.extend_from_slice(operation.bytes()),
             Program::Read(_) | Program::Reap(_) => unreachable!("a window has only the writes of clients"),
         }
-        window.has_results |= write.is_tracked
+        window.has_results |= write.is_observed
             || !matches!(
                 write.program,
                 Program::Command(Command::Set {
