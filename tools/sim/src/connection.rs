@@ -69,7 +69,7 @@ impl<T: std::fmt::Debug> Connection<T> {
         let Some(Pending { tag, since, paused_ms, .. }) = &mut self.pending else {
             return Ok(Polled::Nothing);
         };
-        // Each command of a pipeline has its own timeout.
+        // The timeout begins anew with each reply of a pipeline.
         if !bytes.is_empty() {
             (*since, *paused_ms) = (patient.cluster.now(), patient.paused_ms[self.line.node]);
         }

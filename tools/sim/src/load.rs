@@ -7,6 +7,7 @@
 //! available. So operations begin in bursts, and many bursts are interrupted by a brief fault of their own.
 
 use std::fmt;
+use std::ops::Range;
 
 use pinion_io::Mono;
 use pinion_shard_testkit::cluster::Report;
@@ -29,6 +30,8 @@ const PAUSE_MICROS_MAX: u64 = 400_000;
 const RUSH_MICROS: u64 = 5_000;
 /// A burst is interrupted within this many steps of the simulation.
 const INTERRUPTION_STEPS_MAX: u8 = 10;
+/// A link that stalls for this many milliseconds lets the recovery of a round race with its origin.
+const STALL_MS: Range<u64> = 400..1_000;
 
 /// The workload that a cluster seed runs beside its registers and counters.
 #[must_use]
@@ -58,6 +61,7 @@ impl fmt::Debug for Sent {
 }
 
 pub(super) struct Load {
+    kind: Kind,
     workload: Workload,
     rng: fastrand::Rng,
     clients: Vec<Connection<Sent>>,
@@ -74,6 +78,7 @@ impl Load {
     pub fn new(kind: Kind, seed: u64) -> Self {
         let (workload, rng) = (Workload::new(kind, seed), fastrand::Rng::with_seed(seed ^ 0x6c6f_6164));
         Self {
+            kind,
             workload,
             rng,
             clients: Vec::new(),
@@ -148,7 +153,7 @@ impl Load {
         }
     }
 
-    /// Moves leaderships, breaks the links of a node, disconnects a waiting client, or does nothing.
+    /// Moves leaderships, breaks the links of a node, disconnects a waiting client, stalls a link, or does nothing.
     fn interrupt(&mut self, patient: &mut Patient) {
         match self.rng.u8(..32) {
             0..12 => (0..2).for_each(|_| _ = patient.hand_over(self.rng.u16(..).into())),
@@ -156,6 +161,10 @@ impl Load {
             14 => {
                 let busy = self.clients.iter().position(|client| !client.is_idle());
                 busy.into_iter().for_each(|at| patient.cluster.vanish(self.clients.swap_remove(at).line));
+            }
+            15..21 if self.kind == Kind::Pipelines => {
+                let [from, to] = [(); 2].map(|()| self.rng.usize(..patient.cluster.count()));
+                patient.cluster.cut(from, to, self.rng.u64(STALL_MS));
             }
             _ => {}
         }

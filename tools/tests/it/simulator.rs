@@ -64,8 +64,9 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "retry-failed-sync" => &[25],
         "report-before-stable" => &[18],
         "order-ignored" => &[17],
-        "resolve-passes-lower-stamp" => &[8],
-        "own-stamp-is-final" => &[99],
+        "resolve-passes-lower-stamp" | "intent-ignores-lock" | "round-outcome-not-kept" => &[21],
+        "own-stamp-is-final" | "question-bars-nothing" => &[99],
+        "lost-vote-means-aborted" => &[60],
         "waiting-read-overtaken" => &[13],
         "replica-reads-before-apply" => &[72],
         "retry-applied-twice" => &[15],
@@ -212,9 +213,26 @@ fn reordered_pipelines_are_caught() {
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]
-fn rounds_in_different_orders_are_caught() {
-    for bug in ["resolve-passes-lower-stamp", "own-stamp-is-final"] {
-        assert_workload_catches(Kind::Pipelines, bug, &["dependency cycle"]);
+fn bugs_of_rounds_and_validated_reads_are_caught() {
+    for bug in [
+        "resolve-passes-lower-stamp",
+        "own-stamp-is-final",
+        "read-passes-intent",
+        "write-passes-intent",
+        "lock-passes-intent",
+        "intent-ignores-lock",
+        "intents-not-restored",
+        "question-bars-nothing",
+        "prepared-round-aborted",
+        "lost-vote-means-aborted",
+        "round-outcome-not-kept",
+        "changed-read-accepted",
+    ] {
+        assert_workload_catches(
+            Kind::Pipelines,
+            bug,
+            &["dependency cycle", "lost append", "duplicate append"],
+        );
     }
 }
 

@@ -274,26 +274,23 @@ fn the_sets_of_a_tracking_client_are_answered_when_they_are_executed() {
     assert_eq!(counted(&scene, |it| it.rounds), 1);
 }
 
-#[cfg(debug_assertions)]
 #[test]
-fn bugs_of_rounds_are_caught() {
-    for (bug, test) in [
-        ("prepared-round-aborted", "acknowledged_sets_outlast_all_nodes_without_a_resolve"),
-        ("intents-not-restored", "acknowledged_sets_outlast_all_nodes_without_a_resolve"),
-        ("read-passes-intent", "every_kind_of_request_follows_acknowledged_sets"),
-        ("write-passes-intent", "every_kind_of_request_follows_acknowledged_sets"),
-        ("lock-passes-intent", "every_kind_of_request_follows_acknowledged_sets"),
-        ("question-bars-nothing", "recovery_aborts_a_round_and_bars_its_late_part"),
-        (
-            "round-outcome-not-kept",
-            "an_origin_in_doubt_gets_the_replies_of_a_round_that_recovery_has_executed",
-        ),
-        (
-            "lost-vote-means-aborted",
-            "an_origin_in_doubt_gets_the_replies_of_a_round_that_recovery_has_executed",
-        ),
-        ("intent-ignores-lock", "a_lock_drops_only_the_windows_on_its_keys"),
+fn sets_are_not_answered_early_while_clients_listen_for_changes() {
+    for listen in [
+        "CONFIG SET notify-keyspace-events E$, HELLO 3, PSUBSCRIBE __keyevent*",
+        "HELLO 3, CLIENT TRACKING on BCAST",
     ] {
-        pinion_io::planted::assert_caught(bug, &[&format!("nodes::prepared::{test}")]);
+        for (mut scene, nodes) in [(Scene::new(454), 3), (two_cores(454), 1)] {
+            let listener = scene.send(0, listen);
+            scene.replies(listener);
+            (0..nodes).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
+            assert_eq!(scene.ask(0, "SET @1 a, SET @0 b"), "+OK +OK");
+            // That is less than another sync.
+            wait(&mut scene, 2);
+            let pushes = String::from_utf8(scene.cluster.take_received(listener).expect("it runs"));
+            let pushes = pushes.expect("they are text");
+            assert!(pushes.contains(&scene.expand("\n@0\r")), "{listen}: {pushes}");
+            assert_eq!(counted(&scene, |it| it.rounds), 1);
+        }
     }
 }

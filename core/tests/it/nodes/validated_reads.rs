@@ -98,13 +98,6 @@ fn reads_of_collections_with_short_replies_overlap() {
     }
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn an_unvalidated_read_is_caught() {
-    let test = "nodes::validated_reads::a_read_that_finds_a_change_is_followed_by_newer_reads";
-    pinion_io::planted::assert_caught("changed-read-accepted", &[test]);
-}
-
 /// O8
 #[test]
 fn a_pipeline_without_progress_ends_after_one_timeout() {
