@@ -111,6 +111,8 @@ pub struct Moment<'a> {
     pub lock_wait_ms_max: u64,
     /// Why writes are refused now, if they are.
     pub refuse: Option<ReplyError>,
+    /// Whether the log refuses writes, but has room for the recovery of transactions.
+    pub has_log_slack: bool,
     /// No other node has anything of the groups, nor keeps the clock.
     pub is_alone: bool,
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use pinion_io::{Mono, planted};
 use pinion_lsm::Timestamp;
-use pinion_state::operation::transaction::Decoded;
+use pinion_state::operation::transaction::{Decide, Decoded, Resolve, Settle};
 use pinion_state::{BatchBuf, RangeId, Replies, Reply, ReplyError, Stamp};
 use pinion_wal::LogIndex;
 
@@ -42,12 +42,27 @@ impl Group {
         moment.refuse.filter(|error| *error != ReplyError::NoSpace || !may_end())
     }
 
+    /// Whether a batch ends a transaction or a round that is logged here. The aborts of refused ones would use up the
+    /// log. Only its slack also takes the questions of recovery.
+    fn is_ending(&self, batch: &BatchBuf, moment: &Moment<'_>) -> bool {
+        let transactions = &self.machine.apply.state().transactions;
+        match record_of(batch) {
+            Some(Decoded::Resolve(Resolve { id, .. }) | Decoded::Decide(Decide { id, .. })) => {
+                transactions.is_prepared(id)
+            }
+            Some(Decoded::Settle(Settle { id, .. })) => {
+                moment.has_log_slack || self.gate.has_logged_intent(id)
+            }
+            _ => batch.is_resolve(),
+        }
+    }
+
     /// Refuses the pending batches, except those that may still end a transaction or a round.
     #[cold]
     fn propose_endings(&mut self, error: ReplyError, moment: &Moment<'_>, out: &mut dyn Replies) {
         let one_at_a_time = Moment { entry_bytes_max: 0, ..*moment };
         while let Some(Pending { batch, .. }) = self.pending.front() {
-            let may_end = ends_transaction(batch) && self.refusal_of_endings(moment).is_none();
+            let may_end = self.is_ending(batch, moment) && self.refusal_of_endings(moment).is_none();
             if !may_end || self.propose_one(&one_at_a_time).is_err() {
                 self.refuse_first(error, out);
             }
@@ -226,12 +241,6 @@ impl Group {
             }
         }
     }
-}
-
-/// Whether a batch releases the locks or the intents of something that is logged.
-fn ends_transaction(batch: &BatchBuf) -> bool {
-    batch.is_resolve()
-        || matches!(record_of(batch), Some(Decoded::Resolve(_) | Decoded::Decide(_) | Decoded::Settle(_)))
 }
 
 /// Nothing can be proposed now: there is no timestamp, or this replica does not lead.

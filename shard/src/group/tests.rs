@@ -106,6 +106,7 @@ fn moment<'a>(mono: Mono, allocator: &'a TimestampAllocator, fetched: &'a Fetche
         wait_ms_max: 2_000,
         lock_wait_ms_max: 0,
         refuse: None,
+        has_log_slack: false,
         is_alone: true,
     }
 }

@@ -105,6 +105,7 @@ impl Env {
             wait_ms_max,
             lock_wait_ms_max,
             refuse,
+            has_log_slack: refuse.is_some() && self.wal.writable().is_err() && self.wal.has_slack(),
             is_alone,
         }
     }

@@ -4,6 +4,7 @@ use pinion_testkit::disk::Faults;
 
 use super::leadership::{keys_led, slow_disk, spread};
 use super::prepared::standalone;
+use super::transactions::Scene;
 use super::*;
 
 const WRITES: [&str; 2] =
@@ -53,6 +54,18 @@ fn a_full_disk_leaves_no_key_of_a_single_node_locked() {
         set_capacity(&mut scene.cluster, 0, Some(0));
         let writes = WRITES[seed as usize % 2].replace('%', &"x".repeat(10 + 30 * seed as usize));
         assert!((0..2_000).any(|_| scene.ask(0, &writes).contains('-')), "the log fills up");
+        let flushes_of_full_logs = |scene: &Scene| {
+            let logs = scene.cluster.node(0).expect("it runs").machines().map(|core| core.owner().log());
+            Vec::from_iter(logs.map(|log| log.writable().is_err().then(|| log.metrics().flushes)))
+        };
+        let before = flushes_of_full_logs(&scene);
+        (0..20).for_each(|_| _ = scene.ask(0, &writes));
+        for (before, after) in before.into_iter().zip(flushes_of_full_logs(&scene)) {
+            assert!(
+                before.is_none_or(|count| after.is_some_and(|it| it <= count + 4)),
+                "seed {seed}: refused writes are logged"
+            );
+        }
         let lengths = scene.ask(0, READS);
         assert!(!lengths.contains('-'), "seed {seed}: {lengths}");
         scene.cluster.crash(0, Pattern::Everything);

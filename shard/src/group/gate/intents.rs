@@ -119,6 +119,11 @@ impl Gate {
         self.intents.iter().any(|intent| intent.keys.overlaps(keys))
     }
 
+    /// Whether the `Intend` of an open round is in the log.
+    pub(in crate::group) fn has_logged_intent(&self, id: &TransactionId) -> bool {
+        self.intents.iter().any(|intent| intent.id == *id && matches!(intent.order, Order::Stamped(_)))
+    }
+
     /// The keys whose applied rows a read must not use, because of rounds.
     pub(super) fn intended_keys(&self) -> impl Iterator<Item = &KeySet> {
         let writes = self.claims.iter().filter(|claim| !self.intents.is_empty() && claim.may_precede_round());
