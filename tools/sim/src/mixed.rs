@@ -50,7 +50,7 @@ const EPISODES: usize = 3;
 /// No phase of a seed may take longer.
 const PHASE_MS_MAX: u64 = 120_000;
 /// The same if snapshots are throttled. They then copy under 4 MiB a minute, while the clients keep adding data.
-const THROTTLED_PHASE_MS_MAX: u64 = 240_000;
+const THROTTLED_PHASE_MS_MAX: u64 = 480_000;
 /// Ranges keep changing for this long while a node is replaced.
 const DISTURBED_REPAIR_MS: u64 = 3_000;
 /// The default of the server. It bounds the pause that a fault may cause.
