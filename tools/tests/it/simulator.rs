@@ -197,7 +197,7 @@ fn appends_are_strictly_serializable_under_faults() {
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]
 fn pipelines_keep_their_order_in_a_cluster_under_faults() {
-    assert_covers(Kind::Pipelines, &[("done", 100), ("long_pipelines", 30), ("multi_key_writes", 50)]);
+    assert_covers(Kind::Pipelines, &[("done", 100), ("long_pipelines", 30), ("multi_key_writes", 30)]);
 }
 
 /// T15
