@@ -20,7 +20,7 @@
 //! | `execute` | executes requests on the groups of this core |
 //! | `local` | gives the coordinator direct access to those groups |
 //! | `parking` | holds blocking requests until an attempt answers them |
-//! | `retry` | sends requests again after a leader change |
+//! | `retry` | keeps requests, and sends them again after a refusal or a failure |
 //! | `responder` | returns replies to other cores and nodes |
 
 pub mod execute;
@@ -164,7 +164,7 @@ impl Exchange {
             core,
             cores,
             outbound_buffers: (0..cores).map(|_| OutboundBuffer::default()).collect(),
-            round: round::Round::default(),
+            round: round::Round::new(),
             spare: Spare::default(),
             executor: Executor::default(),
             forwarder: neighbours.map(Forwarder::new).unwrap_or_default(),
@@ -241,10 +241,8 @@ impl Exchange {
         let (destination, target) = (self.destination(cluster, route), (route.group, epoch));
         let joined =
             self.outbound_buffers[destination].push_read(target, read, After::Nothing, recipient, flights);
-        if let Some(retries) = flights.retries_mut()
-            && recipient.is_retried()
-        {
-            retries.keep_read(joined, target, read, recipient, None);
+        if recipient.is_retried() {
+            flights.retries.keep_read(joined, target, read, recipient, None);
         }
     }
 
@@ -265,7 +263,6 @@ impl Exchange {
         let outbound_buffer = &mut self.outbound_buffers[destination];
         let flight = *outbound_buffer.read_flight.get_or_insert_with(|| flights.start(None));
         let joined = (flight, flights.join(flight, recipient));
-        flights.begin_screening();
         message::put_validated_read(
             &mut outbound_buffer.reads,
             cluster.routes.target_at(place),
@@ -290,9 +287,7 @@ impl Exchange {
         let outbound_buffer = &mut self.outbound_buffers[usize::from(route.core.0)];
         message::put_freshness(&mut outbound_buffer.reads, freshness);
         let joined = outbound_buffer.push_read(target, read, After::Nothing, recipient, flights);
-        if let Some(retries) = flights.retries_mut() {
-            retries.keep_read(joined, target, read, recipient, None);
-        }
+        flights.retries.keep_read(joined, target, read, recipient, None);
     }
 
     /// Queues a read for the replica of a group on the node of `link`, or else on this node. It is not retried.
@@ -359,8 +354,12 @@ impl<C: Collector> Context<'_, C> {
     /// Sends the queued operations to other cores and nodes. `parsed` is the tick count at which
     /// the caller finished queuing. [`Context::execute_own`] executes those for this core.
     pub fn send(&mut self, parsed: u64, outbox: &mut Outbox) {
-        self.resend_reads();
-        self.acknowledge_replies();
+        let now = self.clock.now.mono;
+        let has_due_retries = self.retries().next_deadline().is_some_and(|due| due <= now);
+        if has_due_retries {
+            self.resend_reads();
+            self.acknowledge_replies();
+        }
         for flight in self.state.outbound_buffers.iter().flat_map(OutboundBuffer::flights) {
             // A resolve was parsed in an earlier turn.
             let timing = &mut self.collector.flights().get_mut(flight).timing;
@@ -369,7 +368,9 @@ impl<C: Collector> Context<'_, C> {
             }
         }
         self.keep_batches();
-        self.resend_batches();
+        if self.retries().has_stalled() {
+            self.resend_batches();
+        }
         for index in 0..self.state.outbound_buffers.len() {
             let Exchange { node, core, cores, outbound_buffers, spare, .. } = self.state;
             if index == usize::from(core.0) || outbound_buffers[index].is_empty() {

@@ -50,7 +50,6 @@ pub use keyspace::PAGE_ROWS;
 use monitors::Monitors;
 pub use parked::DueAttempt;
 use parked::ParkedClients;
-use pinion_cluster::exchange::retry::Retries;
 use pinion_io::Mono;
 use pinion_mesh::publish::Seen;
 use pinion_metrics::TurnClock;
@@ -99,13 +98,13 @@ pub struct Connections {
 impl Connections {
     pub fn new(
         core: CoreId,
-        cores: u16,
+        router: ReplyRouter,
         budgets: &Budgets,
         value_bytes_max: usize,
         traffic: Seen<Traffic>,
     ) -> Self {
         Self {
-            router: ReplyRouter::new(core, cores, budgets),
+            router,
             intake: Intake::new(budgets, value_bytes_max),
             timeouts: Timeouts::default(),
             looks: pressure::Looks::new(budgets.pressure.clone()),
@@ -174,11 +173,7 @@ impl Connections {
             + self.router.unsent_bytes()
             + self.subscriptions.bytes
             + self.trackers.bytes()
-            + self.retry_bytes()
-    }
-
-    fn retry_bytes(&self) -> usize {
-        self.router.flights.retries().map_or(0, Retries::bytes)
+            + self.router.flights.retries.bytes()
     }
 
     /// Whether replies arrived that the next turn must follow up.
@@ -191,14 +186,13 @@ impl Connections {
 
     /// When the next timeout or check is due.
     pub fn next_deadline(&self) -> Option<Mono> {
-        let retry = self.router.flights.retries().and_then(Retries::next_deadline);
         Mono::earliest([
             self.timeouts.next_look(),
             self.intake.stuck_at,
             self.next_halt_end(),
             self.parked.next_deadline(),
             self.next_look_for_pressure(),
-            retry,
+            self.router.flights.retries.next_deadline(),
             self.router.next_look_for_room(),
         ])
     }

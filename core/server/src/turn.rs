@@ -183,15 +183,10 @@ impl Core {
         admin::configure_groups(&mut owner, &live, &settings);
         let seed = seed_of(&settings.run_id, core);
         let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes));
-        let mut connections =
-            Connections::new(core, cores, budgets, value_bytes_max, settings.traffic.seen());
-        if neighbours.is_some() {
-            let session = u128::from(seed) << 64 | u128::from(node.0);
-            connections
-                .router
-                .flights
-                .enable_retries(Retries::new(session, budgets.proposals.reservation().bytes()));
-        }
+        let session = u128::from(seed) << 64 | u128::from(node.0);
+        let retries = Retries::new(session, budgets.proposals.reservation().bytes());
+        let router = ReplyRouter::new(core, cores, budgets, retries);
+        let connections = Connections::new(core, router, budgets, value_bytes_max, settings.traffic.seen());
         let mut cluster = Cluster::new(
             node,
             core,
@@ -399,9 +394,10 @@ impl Core {
         self.connections.router.finish_recording(&mut self.observer, inbox.sent_at_ticks(), per_micro);
         self.connections.router.counters.turns += 1;
         self.connections.begin_turn(&self.clock);
+        self.owner.pass_time(now);
+        let timeout_ms = self.live.request_timeout_ms;
+        self.exchange().begin_retries(timeout_ms);
         if self.cluster.peering.is_some() {
-            let timeout_ms = self.live.request_timeout_ms;
-            self.exchange().begin_retries(timeout_ms);
             self.follow_leaders();
             self.admin().dismiss_sentinel_clients();
         }
@@ -436,9 +432,6 @@ impl Core {
         self.owner.collect(&mut self.connections.router);
         self.connections.router.mark_answered(begun, self.clock.counter());
         self.follow_catalog();
-        if !self.notes.recalls.is_empty() {
-            self.recall_requests();
-        }
     }
 
     /// Phases 3 and 4.
@@ -611,7 +604,6 @@ impl Core {
         let from = self.clock.ticks.now();
         let has_changed = self.begin_turn(now, inbox);
         self.connections.router.keep_large_buffers(outbox);
-        self.owner.pass_time(now);
         self.is_full_turn = has_changed || !self.may_skip_groups(inbox);
         if self.is_full_turn {
             self.next_full_turn = now.mono.plus_millis(FULL_TURN_MILLIS);
@@ -644,9 +636,7 @@ impl Core {
             outbox.stop_node();
         }
         self.end_if_over(outbox);
-        let left = self.connections.has_follow_ups()
-            || self.exchange.has_postponed()
-            || !self.notes.recalls.is_empty();
+        let left = self.connections.has_follow_ups() || self.exchange.has_postponed();
         if self.is_full_turn {
             self.update_deadline();
         }

@@ -11,7 +11,6 @@ mod host;
 mod latency;
 mod limits;
 mod listen_sockets;
-mod locks;
 mod logs;
 mod memory;
 mod nodes;

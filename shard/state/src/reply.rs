@@ -273,12 +273,6 @@ pub trait Replies {
         true
     }
 
-    /// Asks a core to recall its requests that wait in a group. Returns false if origins keep their requests, so that
-    /// a refusal is enough.
-    fn ask_to_recall(&mut self, _origin: CoreId, _group: pinion_wal::GroupId) -> bool {
-        true
-    }
-
     /// Hears how far the batch in `slot` of `core` has come. Its answers come later.
     fn reached(&mut self, _core: CoreId, _slot: u32, _milestone: Milestone) {}
 

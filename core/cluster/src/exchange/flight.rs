@@ -33,6 +33,8 @@ pub struct Flight<W> {
     /// Where its newest reply was counted among those that leave in this turn; of an earlier turn, or of an earlier flight,
     /// it means nothing.
     pub run: usize,
+    /// Whether its replies go to their recipients without [`Flights::screen`].
+    pub is_final: bool,
     waiters: Vec<W>,
     /// The place of the node that was asked, if it was another one.
     asked: Option<usize>,
@@ -48,6 +50,7 @@ impl<W> Default for Flight<W> {
             timing: StageTiming::default(),
             writes: None,
             run: 0,
+            is_final: false,
             waiters: Vec::new(),
             asked: None,
             due: None,
@@ -70,38 +73,21 @@ pub struct Flights<W> {
     /// Replies that have not left.
     held: usize,
     held_max: usize,
-    /// `None` on a standalone node.
-    retries: Option<Box<Retries<W>>>,
-    /// Whether a reply may be withheld or discarded.
-    is_screening: bool,
+    pub retries: Retries<W>,
 }
 
+#[cfg(test)]
 impl<W: Recipient> Default for Flights<W> {
     fn default() -> Self {
-        Self::new(usize::MAX)
+        Self::new(usize::MAX, Retries::new(1, usize::MAX))
     }
 }
 
 impl<W: Recipient> Flights<W> {
     /// No flights. The core is crowded once `held_max` replies are awaited.
     #[must_use]
-    pub const fn new(held_max: usize) -> Self {
-        Self { slots: Vec::new(), free: Vec::new(), held: 0, held_max, retries: None, is_screening: false }
-    }
-
-    /// From now on, requests are retried.
-    pub fn enable_retries(&mut self, retries: Retries<W>) {
-        (self.retries, self.is_screening) = (Some(Box::new(retries)), true);
-    }
-
-    /// From now on, every reply must pass [`Flights::screen`].
-    pub const fn begin_screening(&mut self) {
-        self.is_screening = true;
-    }
-
-    #[inline]
-    pub const fn is_screening(&self) -> bool {
-        self.is_screening
+    pub const fn new(held_max: usize, retries: Retries<W>) -> Self {
+        Self { slots: Vec::new(), free: Vec::new(), held: 0, held_max, retries }
     }
 
     /// Lets a reply that has not arrived go to no recipient.
@@ -111,21 +97,10 @@ impl<W: Recipient> Flights<W> {
         *waiter = W::DISCARDED;
     }
 
-    #[inline]
-    pub fn retries(&self) -> Option<&Retries<W>> {
-        self.retries.as_deref()
-    }
-
-    #[inline]
-    pub fn retries_mut(&mut self) -> Option<&mut Retries<W>> {
-        self.retries.as_deref_mut()
-    }
-
     /// Returns true if a reply is not for `waiter`: the request is sent again, or was answered before.
     /// Call it after [`Flights::answer`].
     pub fn screen(&mut self, flight: u32, index: u32, waiter: W, reply: Reply<'_>) -> bool {
-        let is_withheld =
-            self.retries_mut().is_some_and(|retries| retries.screen(flight, index, waiter, reply));
+        let is_withheld = self.retries.screen(flight, index, waiter, reply);
         if waiter == W::DISCARDED {
             self.release(flight);
         }
@@ -177,7 +152,7 @@ impl<W: Recipient> Flights<W> {
         let flight = &mut self.slots[slot as usize];
         assert!(flight.held == 0 && flight.waiters.is_empty(), "flight {slot} is in use");
         flight.timing = StageTiming::default();
-        flight.writes = writes;
+        (flight.writes, flight.is_final) = (writes, false);
         (flight.asked, flight.due) = (None, None);
         slot
     }
@@ -289,9 +264,7 @@ impl<W: Recipient> Flights<W> {
         if flight.held == 0 {
             flight.waiters.clear();
             self.free.push(slot);
-            if let Some(retries) = &mut self.retries {
-                retries.end_flight(slot);
-            }
+            self.retries.end_flight(slot);
         }
     }
 
@@ -318,7 +291,7 @@ impl<W: Recipient> Flights<W> {
     /// When it does not.
     pub fn check(&self) {
         assert_eq!(self.slots.iter().map(|flight| flight.held as usize).sum::<usize>(), self.held);
-        self.retries().into_iter().for_each(Retries::check);
+        self.retries.check();
     }
 }
 

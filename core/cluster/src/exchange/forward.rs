@@ -16,7 +16,6 @@ use pinion_wal::{GroupId, Term};
 
 use super::message::{self, Item, Items, Nonsense};
 use super::parking::{Parking, Returned};
-use super::retry::Retries;
 use super::{Collector, Context};
 use crate::routing::peering::{LeaderLocation, Peering};
 use crate::routing::peers::Neighbours;
@@ -111,7 +110,7 @@ impl<C: Collector> Context<'_, C> {
                 .for_each(|peering| self.owner.set_unreachable(peering.links.unreachable()));
             self.make_room_for_links();
             self.follow_leaders();
-            self.collector.flights().retries_mut().into_iter().for_each(Retries::wake);
+            self.retries().wake();
         }
         has_changed
     }

@@ -77,6 +77,8 @@ pub struct OutboundBuffer {
     pub(super) parked_flights: Vec<u32>,
     /// The size that the next batches will probably reach.
     pub(super) expected_bytes: usize,
+    /// Whether the groups have already admitted its batches, so that none needs a retry.
+    pub(super) is_admitted: bool,
 }
 
 /// Where a write went.
@@ -244,8 +246,10 @@ impl OutboundBuffer {
         };
         let place = open.filter(|&place| fits(&self.batches[place])).unwrap_or_else(|| {
             let flight = flights.start(Some(group));
-            if let Some(retries) = flights.retries_mut().filter(|_| waiter.is_retried()) {
-                retries.open_batch(group, flight);
+            if self.is_admitted {
+                flights.get_mut(flight).is_final = true;
+            } else if waiter.is_retried() {
+                flights.retries.open_batch(group, flight);
             }
             let mut buffer = spare.take();
             buffer.reserve(self.expected_bytes.clamp(BATCH_BYTES_FIRST, SPARE_BUFFER_BYTES_MAX));

@@ -199,7 +199,6 @@ impl<C: Collector> Context<'_, C> {
     pub fn send_unawaited(&mut self, group: GroupId, mut batch: BatchBuf) -> u32 {
         let flights: &mut Flights<_> = self.collector.flights();
         let flight = flights.start(Some(group));
-        flights.begin_screening();
         (0..batch.count()).for_each(|_| _ = flights.join(flight, C::Recipient::DISCARDED));
         batch.redirect(self.state.origin(flight));
         self.send_batch(group, flight, batch);

@@ -1,8 +1,8 @@
-//! Keeps the requests of a cluster member until they are answered, and sends them again after a failure.
+//! Keeps the requests of clients until they are answered, and sends them again after a refusal or a failure.
 //!
 //! Every reply passes [`Retries::screen`] before it reaches its recipient. A failure that a retry can
-//! mend is withheld, and the recipient keeps its place in the flight. A standalone node has no
-//! [`Retries`]. `docs/internals/replication.md` explains the protocol.
+//! mend is withheld, and the recipient keeps its place in the flight.
+//! `docs/internals/replication.md` explains the protocol.
 //!
 //! | module | job |
 //! |---|---|
@@ -19,6 +19,7 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use pinion_io::Mono;
+use pinion_state::transaction::postpone;
 use pinion_state::{Identity, Reply, Role};
 use pinion_wal::GroupId;
 use reads::{KeptReads, WithheldRead};
@@ -55,9 +56,17 @@ struct Terms {
     linger_ms: u64,
     /// The version of the routes that the core had before it read `now`.
     routes_version: u64,
+    /// Whether another node could take over a group.
+    may_fail_over: bool,
 }
 
 impl Terms {
+    /// The start of a timeout after an attempt that began at `sent_at` has failed. A request needs its time to
+    /// outlast a failover, so a long attempt then counts only in part.
+    fn after_attempt(&self, since: Mono, sent_at: Mono) -> Mono {
+        if self.may_fail_over { postpone(since, sent_at, self.now) } else { since }
+    }
+
     fn is_overdue(&self, since: Mono) -> bool {
         self.now >= since.plus_millis(self.timeout_ms)
     }
@@ -105,7 +114,8 @@ pub struct Retries<W> {
 }
 
 impl<W: Recipient> Retries<W> {
-    /// `session` must differ between all runs of all cores, and must not be 0.
+    /// `session` must differ between all cores, and its low half must not be 0. The time of the first turn is added, so
+    /// that it also differs between runs.
     #[must_use]
     pub fn new(session: u128, budget_bytes: usize) -> Self {
         Self {
@@ -147,8 +157,9 @@ impl<W: Recipient> Retries<W> {
     }
 
     /// Drops what was kept of a flight that has ended.
+    #[inline]
     pub(super) fn end_flight(&mut self, flight: u32) {
-        if let Some(kept) = self.by_flight.get_mut(flight as usize) {
+        if let Some(kept) = self.by_flight.get_mut(flight as usize).filter(|kept| kept.reads.bytes() > 0) {
             self.bytes -= kept.reads.clear();
         }
     }
@@ -162,11 +173,21 @@ impl<W: Recipient> Retries<W> {
         }
     }
 
+    /// Whether batches wait to be sent.
+    #[inline]
+    pub(super) fn has_stalled(&self) -> bool {
+        !self.stalled.is_empty()
+    }
+
     /// When the next retry is due.
+    #[inline]
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        let batches = self.stalled.iter().filter_map(|group| self.streams[group].due());
-        batches.chain(self.reads_due).chain(self.acknowledgements.front().map(|(at, _)| *at)).min()
+        let others = Mono::earliest([self.reads_due, self.acknowledgements.front().map(|(at, _)| *at)]);
+        if self.stalled.is_empty() {
+            return others;
+        }
+        self.stalled.iter().filter_map(|group| self.streams[group].due()).chain(others).min()
     }
 
     /// Whether a request from `since` has had its time.

@@ -37,6 +37,12 @@ pub(super) struct Round {
 }
 
 impl Round {
+    pub fn new() -> Self {
+        let mut round = Self::default();
+        round.buffer.is_admitted = true;
+        round
+    }
+
     pub const fn is_empty(&self) -> bool {
         self.buffer.batches.is_empty()
     }

@@ -360,7 +360,7 @@ pub fn counters(router: &ReplyRouter, owner: &Groups, observer: &Observer, clock
     Counters {
         connections: router.conns.len() as u64,
         unsent_bytes: router.unsent_bytes() as u64,
-        retry_bytes: router.flights.retries().map_or(0, |retries| retries.bytes() as u64),
+        retry_bytes: router.flights.retries.bytes() as u64,
         memtable_bytes: engine.memtable_bytes() as u64,
         cache_bytes: engine.cache().metrics().used_bytes as u64,
         log_bytes: owner.log().retained_bytes(),

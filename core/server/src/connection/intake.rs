@@ -387,14 +387,12 @@ impl Connections {
         }
     }
 
-    /// Stops waiting for the long replies so far, because their group may be unavailable. A member also admits the
-    /// whole line, if it can repeat the reads whose replies do not fit.
+    /// Stops waiting for the long replies so far, because their group may be unavailable. It admits the whole
+    /// line, because the reads whose replies do not fit are repeated.
     #[cold]
     fn release_long_line(&mut self) {
         self.router.forget_all_awaited();
-        if self.router.flights.retries().is_some() {
-            self.intake.released = self.intake.long_line.len();
-        }
+        self.intake.released = self.intake.long_line.len();
     }
 
     /// Lets everybody in the backlog go on, and forgets who left it.

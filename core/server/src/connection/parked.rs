@@ -19,7 +19,6 @@ use pinion_command::{Awaited, Blocking, CommandError, CommandId, Span, encode};
 use pinion_io::{Mono, planted};
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
-use pinion_state::limits::FENCED_MS_MAX;
 use pinion_state::transaction::postpone;
 use pinion_state::{Identity, Reply, ReplyError, Role};
 use spread::Spread;
@@ -63,8 +62,6 @@ pub enum Outcome {
     Returned(Returned),
     /// The group could not attempt it.
     Refused,
-    /// The group is handing a range over, or has done so.
-    Displaced,
     /// An attempt may have succeeded.
     InDoubt,
     /// An inquiry has shown that none did.
@@ -97,8 +94,6 @@ struct Client {
     alarm: Option<Mono>,
     /// Whether ranges have changed since `route` or `spread` was chosen.
     is_misrouted: bool,
-    /// Whether its last refusal came from a hand-over.
-    is_displaced: bool,
     /// Set if its keys belong to several groups. `route`, `ticket` and `sent` then mean nothing.
     spread: Option<Box<Spread>>,
 }
@@ -274,7 +269,6 @@ impl Sender<'_> {
             quiet_until: Mono(0),
             alarm: None,
             is_misrouted: false,
-            is_displaced: false,
         };
         parked.bytes += bytes;
         parked.clients.insert(conn, client);
@@ -300,10 +294,8 @@ impl Sender<'_> {
             }
             match outcome {
                 Outcome::Answered => {
-                    if let Some((retries, identity)) =
-                        self.connections.router.flights.retries_mut().zip(client.identity)
-                    {
-                        retries.note_received(client.route.group, &identity);
+                    if let Some(identity) = client.identity {
+                        self.connections.router.flights.retries.note_received(client.route.group, &identity);
                     }
                     self.recall_probes(conn);
                     self.connections.leave_parking(conn);
@@ -319,10 +311,7 @@ impl Sender<'_> {
                         client.failing_since = None;
                     }
                 }
-                Outcome::Refused | Outcome::Displaced => {
-                    client.is_displaced = matches!(outcome, Outcome::Displaced);
-                    client.failing_since.get_or_insert(now);
-                }
+                Outcome::Refused => _ = client.failing_since.get_or_insert(now),
                 Outcome::InDoubt => {
                     let inquiry =
                         client.identity.map(|identity| Identity { role: Role::Inquiry, ..identity });
@@ -344,9 +333,8 @@ impl Sender<'_> {
     /// Chooses the groups of a client again, as soon as no attempt of it can be running.
     fn reroute(&mut self, conn: ConnId) {
         let client = &self.connections.parked.clients[&conn];
-        let has_missed = self.connections.router.flights.retries().is_some_and(|retries| {
-            retries.has_missed(&self.cluster.routes, client.route.group, client.identified_at)
-        });
+        let retries = &self.connections.router.flights.retries;
+        let has_missed = retries.has_missed(&self.cluster.routes, client.route.group, client.identified_at);
         let may_run = client.sent.is_some()
             || client.is_in_doubt() && !has_missed
             || client.spread.as_deref().is_some_and(Spread::is_attempting);
@@ -376,10 +364,7 @@ impl Sender<'_> {
             return self.advance_spread(conn);
         }
         let may_send = client.quiet_until <= now;
-        let retries = router.flights.retries().zip(client.failing_since);
-        let is_paused = |since: Mono| client.is_displaced && now < since.plus_millis(2 * FENCED_MS_MAX);
-        let has_time = retries.is_some_and(|(retries, since)| !retries.is_overdue(since))
-            || client.failing_since.is_some_and(is_paused);
+        let has_time = client.failing_since.is_some_and(|since| !router.flights.retries.is_overdue(since));
         let is_there = router.conns.get(conn).is_some_and(|it| it.phase == Phase::Open && !it.ended);
         match (client.sent, client.end) {
             (None, _) if client.is_in_doubt() && !has_time => {
@@ -397,8 +382,7 @@ impl Sender<'_> {
             }
             (None, _) if may_send => {
                 if !client.is_in_doubt() && client.blocking.operation.as_operation().writes() {
-                    let retries = router.flights.retries_mut();
-                    client.identity = retries.map(|retries| retries.identify_attempts(client.route.group));
+                    client.identity = Some(router.flights.retries.identify_attempts(client.route.group));
                     client.identified_at = now;
                 }
                 let Client { place, command, identity, .. } = *client;

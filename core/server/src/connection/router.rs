@@ -6,8 +6,7 @@
 //! ```
 //!
 //! The router is the exchange's `Collector`. It also limits reply memory. If the core cannot reserve memory for the
-//! reply to a read, a member runs the read again as a job, and a standalone node refuses it. The reply to
-//! a write or a job goes to the `overflow`.
+//! reply to a read, it runs the read again as a job. The reply to a write or a job goes to the `overflow`.
 
 mod collect;
 mod displaced;
@@ -33,6 +32,7 @@ use pinion_cluster::exchange::Responder;
 use pinion_cluster::exchange::flight::Flights;
 use pinion_cluster::exchange::message::Changed;
 use pinion_cluster::exchange::prepared::Rounds;
+use pinion_cluster::exchange::retry::Retries;
 use pinion_cluster::waiter::SequenceNumber;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::{Class, CommandId, encode};
@@ -121,8 +121,6 @@ pub struct ReplyRouter {
     pub(super) probed: Vec<(ConnId, u32, u16, Probed)>,
     /// The replies to the coordinator's requests, by ticket.
     pub(crate) coordinated: Vec<(u32, OwnedReply)>,
-    /// The cores that should recall their requests from a group of this core.
-    pub(crate) wanted_recalls: Vec<(CoreId, pinion_wal::GroupId)>,
     /// The requests that came back because their routes were outdated.
     displaced: Displacements,
     streamed: streamed::StreamedReplies,
@@ -172,13 +170,13 @@ pub struct ReplyRouter {
 }
 
 impl ReplyRouter {
-    pub fn new(core: CoreId, cores: u16, budgets: &Budgets) -> Self {
+    pub fn new(core: CoreId, cores: u16, budgets: &Budgets, retries: Retries<Waiter>) -> Self {
         let awaited_max = (budgets.proposals.reservation().bytes() / AWAITED_BYTES).max(AWAITED_MIN);
         Self {
             core,
             cores,
             conns: Conns::default(),
-            flights: Flights::new(awaited_max),
+            flights: Flights::new(awaited_max, retries),
             rounds: Rounds::default(),
             validation: validated::Validation::default(),
             gatherings: Gatherings::default(),
@@ -188,7 +186,6 @@ impl ReplyRouter {
             parked_outcomes: Vec::new(),
             probed: Vec::new(),
             coordinated: Vec::new(),
-            wanted_recalls: Vec::new(),
             displaced: Displacements::default(),
             streamed: streamed::StreamedReplies::default(),
             counters: Counters::default(),
@@ -296,7 +293,7 @@ impl ReplyRouter {
         }
         let waiter = self.flights.answer(flight, index);
         self.responder.note_answered(flight);
-        if self.flights.is_screening() && self.drop_for_retry(flight, index, waiter, reply) {
+        if !self.flights.get(flight).is_final && self.drop_for_retry(flight, index, waiter, reply) {
             return;
         }
         // Most writes end here. Such a reply is too short to need a budget.
@@ -591,12 +588,6 @@ impl Replies for ReplyRouter {
             return self.deliver(to.slot, to.index, reply);
         }
         self.responder.reply(to, reply, None);
-    }
-
-    fn ask_to_recall(&mut self, origin: CoreId, group: pinion_wal::GroupId) -> bool {
-        let is_standalone = self.flights.retries().is_none();
-        self.wanted_recalls.extend(is_standalone.then_some((origin, group)));
-        is_standalone
     }
 
     fn read_changed(&mut self, to: ReplyTo, group: pinion_wal::GroupId, since: Since) {

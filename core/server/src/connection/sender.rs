@@ -84,9 +84,7 @@ impl Sender<'_> {
         let Some(database) = router.reader(conn).map(|connection| connection.session.client.database) else {
             return;
         };
-        if router.flights.retries().is_some()
-            && let Some(connection) = router.conns.get_mut(conn)
-        {
+        if let Some(connection) = router.conns.get_mut(conn) {
             connection.reads.note(connection.replica_reads.is_some().then_some(read), &connection.ring);
         }
         let (mut buffer, mut wrapped) = (Vec::new(), None);
@@ -104,18 +102,13 @@ impl Sender<'_> {
         }
     }
 
-    /// Lets each connection send nothing until all its commands so far are answered.
-    pub fn fence_all(&mut self) {
+    /// Ranges have changed. A connection sends nothing by the new routes until everything that it
+    /// sent by the old ones is answered.
+    pub fn follow_ranges(&mut self) {
         let waits = !planted::is("displaced-request-overtaken");
         for connection in self.connections.router.conns.iter_mut().filter(|it| waits && !it.ring.is_empty()) {
             connection.fence.get_or_insert_default();
         }
-    }
-
-    /// Ranges have changed. A connection sends nothing by the new routes until everything that it
-    /// sent by the old ones is answered.
-    pub fn follow_ranges(&mut self) {
-        self.fence_all();
         self.wait_for_all_groups();
         self.connections.parked.follow_ranges();
     }

@@ -149,7 +149,7 @@ impl Core {
         }
         let &Ok((command, ref action)) = resolved else { return Ok(Way::Handler) };
         let is_queued = transaction.is_some_and(Transaction::is_open) && is_queued(action);
-        let is_restricted = self.cluster.peering.is_some()
+        let is_restricted = self.user_lease.is_missing
             || self.connections.may_hold_back()
             || self.connections.has_listeners();
         if is_restricted && let Some(error) = self.restrict(conn, command, action, request)? {
@@ -213,7 +213,7 @@ impl Core {
         if may_follow { Ok(()) } else { Err(EarlierReplies) }
     }
 
-    /// Applies what limits commands on a cluster member, during a pause, or beside monitors and subscribers. Returns the
+    /// Applies what limits commands without a lease on the users, during a pause, or beside monitors and subscribers. Returns the
     /// error of a command that is refused.
     #[inline(never)]
     fn restrict(
@@ -226,9 +226,6 @@ impl Core {
         let mut error = None;
         if self.user_lease.is_missing {
             error = self.await_user_lease(conn, command, action, request)?;
-        }
-        if error.is_none() && self.cluster.peering.is_some() {
-            error = self.await_retries(conn, action)?;
         }
         if error.is_none() && self.connections.may_hold_back() {
             error = self.connections.hold_back(conn, command, action)?;
@@ -248,6 +245,9 @@ impl Core {
         (action, request): (&Action<'_>, &Request<'_>),
         is_throttled: bool,
     ) -> Choice {
+        if let Some(error) = self.await_retries(conn, action)? {
+            return Ok(Way::Rejected(Box::new(error)));
+        }
         let run = match self.run_of(self.connection(conn), command, (action, request)) {
             Run::Alone if is_throttled => Run::Throttled,
             run => run,

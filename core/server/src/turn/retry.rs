@@ -1,4 +1,4 @@
-//! Delays the commands of a cluster member that a retry would otherwise reorder or fail.
+//! Delays the commands that a retry would otherwise reorder or fail.
 
 use pinion_command::{Action, CommandError, TransactionAsk};
 use pinion_runtime::ConnId;
@@ -52,7 +52,7 @@ impl Core {
         action: &Action<'_>,
     ) -> Choice<Option<CommandError<'static>>> {
         let (router, access) = (&mut self.connections.router, access_of(action));
-        let (Some(retries), Some(connection)) = (router.flights.retries(), router.conns.get_mut(conn)) else {
+        let (retries, Some(connection)) = (&router.flights.retries, router.conns.get_mut(conn)) else {
             return Ok(None);
         };
         let (reads, is_owed) = (&mut connection.reads, !connection.ring.is_empty());

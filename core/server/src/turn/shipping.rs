@@ -19,7 +19,7 @@ use pinion_state::operation::Argument;
 use pinion_state::{CoreId, Key, Replies, Reply, ReplyError, ReplyTo};
 
 use super::Core;
-use super::notes::{SCRIPT, take};
+use super::notes::take;
 use crate::connection::conn::{Connection, Fence};
 
 /// The arguments that a connection may have on another core.
@@ -100,7 +100,7 @@ impl Core {
         connection.lanes = u64::MAX;
         connection.fence.get_or_insert_with(Fence::default).shipped.get_or_insert((core, 0)).1 +=
             bytes_of(request);
-        let out = self.notes.begin(core, SCRIPT);
+        let out = self.notes.begin(core);
         [flight, conn.slot, conn.generation, request.len() as u32]
             .iter()
             .for_each(|&number| u64::from(number).put(out));

@@ -113,9 +113,9 @@ fn a_client_that_quits_without_reading_releases_its_reply_memory() {
     }
     cluster.run_until(20, |_| false);
     assert!(unread_bytes(&cluster) as u64 > REPLY_BUDGET_BYTES);
-    assert!(matches!(pipeline(&mut cluster, worker, "GET job")[..], [Value::Error(_)]));
-    cluster.run_until(1_500, |_| false);
     assert!(pipeline(&mut cluster, worker, "GET job") == [Value::Bulk(Some(job.into()))]);
+    cluster.run_until(1_500, |_| false);
+    assert!(unread_bytes(&cluster) as u64 <= REPLY_BUDGET_BYTES);
 }
 
 /// O11

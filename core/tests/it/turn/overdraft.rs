@@ -107,17 +107,18 @@ fn a_reply_from_several_groups_beyond_the_limit_gets_a_final_error() {
 
 /// The reads of another core are on their way before the size of the first reply shows.
 #[test]
-fn a_pipeline_whose_replies_were_refused_succeeds_when_it_is_repeated() {
+fn reads_whose_replies_did_not_fit_run_again() {
     const READS: usize = 48;
     let mut host = small_node(seed(174), 2, 1);
     let client = connect_relaxed(&mut host, 1);
     expect(&mut host, client, &set("k"), "+OK\r\n");
     let pipeline = words("GET k").repeat(READS);
     host.read_slowly(client);
-    exchange(&mut host, client, &pipeline);
+    host.send(client, &pipeline);
+    host.run_until(100, |_| false);
     host.set_reading(client, true);
-    assert!(exchange(&mut host, client, &words("PING")).contains("-TRYAGAIN"));
-    assert_eq!(exchange(&mut host, client, &pipeline).len(), READS * bulk().len());
+    assert!(host.run_until(MILLIS, |host| host.received(client).len() == READS * bulk().len()));
+    assert!(host.machines().any(|core| core.counted().requests_retried > 0));
 }
 
 #[test]

@@ -30,9 +30,9 @@ fn a_slow_reader_stops_being_read_from_and_loses_nothing() {
     host.machines().for_each(Core::check);
 }
 
-/// O1: reply bytes of all clients together stay within their budget: beyond it, values become a typed error.
+/// O1: reply bytes of all clients together stay near their budget. Reads beyond it run again as jobs, and those pause.
 #[test]
-fn replies_beyond_the_budget_are_typed_errors() {
+fn reads_beyond_the_budget_wait_for_memory() {
     let budget = 1 << 20;
     let mut host = plain_node(seed(12), 1, 2, World::default(), |settings| {
         settings.budgets.send_buffers = Budget::fixed(budget)
@@ -40,7 +40,7 @@ fn replies_beyond_the_budget_are_typed_errors() {
     let writer = host.connect(0);
     let value = vec![b'v'; 100 << 10];
     expect(&mut host, writer, &request(&[b"SET", b"k", &value]), "+OK\r\n");
-    let clients: Vec<_> = (0..20).map(|_| host.connect(0)).collect();
+    let clients: Vec<_> = (0..200).map(|_| host.connect(0)).collect();
     for &client in &clients {
         host.set_reading(client, false);
         host.send(client, &words("GET k"));
@@ -48,12 +48,11 @@ fn replies_beyond_the_budget_are_typed_errors() {
     host.run_until(100, |_| false);
     let held: usize =
         host.machines().map(|core| core.conns().iter().map(|conn| conn.reply_bytes()).sum::<usize>()).sum();
-    assert!(held as u64 <= budget + 20 * 200, "{held}");
+    assert!(held as u64 <= 4 * budget, "{held}");
     clients.iter().for_each(|&client| host.set_reading(client, true));
+    let is_answered = |host: &Node, client| host.received(client).starts_with(b"$102400");
+    assert!(host.run_until(MILLIS, |host| clients.iter().all(|&client| is_answered(host, client))));
     host.run_until(100, |_| false);
-    let refused = clients.iter().filter(|&&client| host.received(client).starts_with(b"-TRYAGAIN")).count();
-    let answered = clients.iter().filter(|&&client| host.received(client).starts_with(b"$102400")).count();
-    assert!(refused >= 9 && refused + answered == clients.len(), "{refused} refused, {answered} answered");
     host.take_received(clients[0]);
     expect(&mut host, clients[0], &words("EXISTS k"), ":1\r\n");
 }
@@ -152,7 +151,7 @@ fn who_holds_little_is_not_closed_beside_who_holds_much() {
     host.machines().for_each(Core::check);
 }
 
-/// O5: who takes nothing is closed when replies of another core are refused for it, also on a core with nothing else to do.
+/// O5: who takes nothing is closed when replies of another core lack memory, also on a core with nothing else to do.
 #[test]
 fn who_takes_nothing_is_closed_for_another_core() {
     let mut host = plain_node(seed(23), 2, 4, World::default(), |settings| {
@@ -168,15 +167,14 @@ fn who_takes_nothing_is_closed_for_another_core() {
         host.send(client, &words("GET small"));
     }
     host.run_until(100, |_| false);
-    let mut refused = 0;
     for _ in 0..30 {
         host.pause(0, 1_000);
         host.send(reader, &words("MGET large"));
         assert!(host.run_until(MILLIS, |host| host.received(reader).ends_with(b"\r\n")));
-        refused += usize::from(host.take_received(reader).starts_with(b"-TRYAGAIN"));
+        assert!(host.take_received(reader).starts_with(b"*1"));
     }
-    assert!((1..30).contains(&refused), "{refused} were refused");
-    assert!(host.machines().map(|core| core.conns().len()).sum::<usize>() > 10, "too many were closed");
+    let open = host.machines().map(|core| core.conns().len()).sum::<usize>();
+    assert!((11..30).contains(&open), "{open} of 30 connections are open");
     host.machines().for_each(Core::check);
 }
 
@@ -242,10 +240,9 @@ fn names_and_quoted_options_are_short() {
     expect(&mut host, client, &request(&[b"EXPIRE", b"k", b"1", &long]), &refusal);
 }
 
-/// O1: without an overdraft, an array whose values exceed the budget is refused whole. One from several
-/// groups is the reply of a job, which may overflow.
+/// O1: without an overdraft, an array whose values exceed the budget becomes the reply of a job, which may overflow.
 #[test]
-fn arrays_beyond_the_budget_are_refused_whole() {
+fn arrays_beyond_the_budget_are_answered_whole() {
     for (cores, groups) in [(1, 1), (2, 4)] {
         let mut host = plain_node(seed(18), cores, groups, World::default(), |settings| {
             settings.budgets.send_buffers = Budget::fixed(300_000);
@@ -257,8 +254,7 @@ fn arrays_beyond_the_budget_are_refused_whole() {
         }
         let is_complete = |reply: &[u8]| Value::parse(reply).is_ok_and(|value| value.is_some());
         let reply = call(&mut host, client, "MGET a b c d a b c d", is_complete);
-        let expected = if groups == 1 { "-TRYAGAIN" } else { "*8\r\n" };
-        assert!(reply.starts_with(expected), "{groups} groups: {reply:.80}");
+        assert!(reply.starts_with("*8\r\n"), "{groups} groups: {reply:.80}");
         let whole = call(&mut host, client, "MGET a none", |reply| {
             reply.len() > 100_000 && reply.ends_with(b"$-1\r\n")
         });
@@ -270,7 +266,18 @@ fn arrays_beyond_the_budget_are_refused_whole() {
 /// O5: more writes than a group takes are answered with a typed, retryable error, each in its place.
 #[test]
 fn overload_is_answered_in_place_with_a_typed_error() {
-    let mut host = plain_node(seed(13), 1, 1, World::default(), |_| {});
+    assert!(writes_refused_in_overload(100) > 0, "nothing was refused");
+}
+
+#[test]
+fn a_single_node_retries_refused_writes_until_the_timeout() {
+    assert_eq!(writes_refused_in_overload(10_000), 0);
+}
+
+fn writes_refused_in_overload(timeout_ms: u64) -> usize {
+    let mut host = plain_node(seed(13), 1, 1, World::default(), |settings| {
+        settings.live = Published::new(Live { request_timeout_ms: timeout_ms, ..Live::default() });
+    });
     let clients: Vec<_> = (0..4).map(|_| connect_relaxed(&mut host, 0)).collect();
     slow_down_disk(&mut host, 400);
     host.machine_mut(0).owner_mut().set_proposal_bytes_max(1 << 20);
@@ -284,7 +291,9 @@ fn overload_is_answered_in_place_with_a_typed_error() {
     for &client in &clients {
         host.send(client, &words("PING"));
     }
-    host.run_until(500, |_| false);
+    host.run_until(MILLIS, |host| {
+        clients.iter().all(|&it| host.received(it).ends_with(b"+PONG\r\n+PONG\r\n"))
+    });
     let mut refused = 0;
     for &client in &clients {
         let text = String::from_utf8(host.take_received(client)).expect("text");
@@ -294,8 +303,8 @@ fn overload_is_answered_in_place_with_a_typed_error() {
         assert!(lines[..4].iter().all(|line| *line == "+OK" || line.starts_with("-TRYAGAIN")), "{text}");
         refused += lines[..4].iter().filter(|line| line.starts_with('-')).count();
     }
-    assert!(refused > 0, "nothing was refused");
     host.machines().for_each(Core::check);
+    refused
 }
 
 /// More commands in one pipeline than may wait for replies are all answered.

@@ -117,11 +117,6 @@ impl Group {
                 let lock = Lock { id, positions, is_shared, is_first, waits, wants_timestamp, lease_ms };
                 self.request_lock((&lock, false), (to, read.epoch), moment, time_ms, out);
             }
-            Decoded::Recall(_) => {
-                self.admit(moment, time_ms, out);
-                self.recall(to.core, out);
-                out.reply(to, Reply::Ok);
-            }
             Decoded::AwaitLocks(message) => {
                 self.await_locks(message, to, now, out);
                 self.admit(moment, time_ms, out);

@@ -1,17 +1,16 @@
 //! Ends the wait of requests that an old lock or an old intent holds back.
 //!
-//! A batch or a lock request serves many clients, and only its origin can tell them apart. So the origin gets it
-//! back, and lets only the clients of the locked keys wait.
+//! A batch or a lock request serves many clients, and only its origin can tell them apart. So it is refused,
+//! and the origin lets only the clients of the locked keys wait.
 //!
 //! | rule | reason |
 //! |---|---|
-//! | a single node returns requests only after a `Recall` | a later request of the same connection may be on its way |
-//! | a request on all keys that has not [stepped aside](super::whole_groups) stays, and so do those of its core | a scan cannot wait as a job, and would starve |
-//! | a member refuses each batch only once | its origin cannot take back a batch in doubt, which would starve |
+//! | a request on all keys that has not [stepped aside](super::whole_groups) stays | a scan cannot wait as a job, and would starve |
+//! | each batch is refused only once | its origin cannot take back a batch in doubt, which would starve |
 
 use pinion_io::Mono;
 use pinion_state::part::Part;
-use pinion_state::{Batch, CoreId, Displaced, Read, Replies, Reply, ReplyError, ReplyTo};
+use pinion_state::{Batch, CoreId, Replies, Reply, ReplyError, ReplyTo};
 
 use super::{Claim, KeySet, LEADER, Stage};
 use crate::group::Group;
@@ -67,9 +66,7 @@ impl Group {
                 claim.send_back(request.to, positions, out);
                 return true;
             }
-            Stage::Held { origin, batch, .. }
-                if *origin != LEADER && !out.ask_to_recall(*origin, self.id) =>
-            {
+            Stage::Held { origin, batch, .. } if *origin != LEADER => {
                 let header = batch
                     .as_ref()
                     .and_then(|batch| Batch::split(batch.as_bytes()).ok())
@@ -83,26 +80,6 @@ impl Group {
             claim.refuse(ReplyError::Locked, out);
         }
         is_refused
-    }
-
-    /// Returns the waiting requests of a core to it.
-    pub(super) fn recall(&mut self, origin: CoreId, out: &mut dyn Replies) {
-        if self.gate.claims.iter().any(|claim| claim.is_held_from(origin) && claim.has_all_keys()) {
-            return;
-        }
-        for claim in self.gate.claims.extract_if(.., |claim| claim.is_held_from(origin)) {
-            if let Stage::Held { batch: Some(batch), .. } = &claim.stage {
-                Displaced::return_batch(batch, |index, reply| {
-                    out.reply(batch.origin().reply_to(index), reply)
-                });
-            }
-            for read in claim.reads {
-                Displaced::return_read(Read::open(&read.archive).expect("it was archived here"), |reply| {
-                    out.reply(read.to, reply)
-                });
-            }
-        }
-        self.gate.recount();
     }
 }
 

@@ -248,8 +248,7 @@ impl<C: Collector> Context<'_, C> {
         let groups = pack_groups(&Vec::from_iter(parts.iter().map(|part| routes.at(part.place).group)));
         let (id, now, parsed) = (link.new_id(self.clock.now), self.clock.now.mono, self.clock.counter());
         let started = self.owner.issued_timestamp().max(self.rounds().newest_stamp);
-        let time_ms =
-            self.cluster.peering.as_mut().map_or(started.millis(), |peering| peering.oracle_time_ms(now));
+        let time_ms = self.oracle_time_ms();
         let oldest = self.rounds().sent.keys().next().copied().unwrap_or(id);
         let identity = round::identity(&id, &oldest, time_ms + timeout_ms + IDENTITY_MARGIN_MS);
         let mut round = Round { started, since: now, phase: Phase::Voting, parts: Vec::new(), with_results };

@@ -36,8 +36,7 @@ impl<C: Collector> Context<'_, C> {
     /// Queues the acknowledgements that are due. None is sent again after a failure.
     #[inline]
     pub(in crate::exchange) fn acknowledge_replies(&mut self) {
-        while let Some(group) = self.collector.flights().retries_mut().and_then(Retries::next_to_acknowledge)
-        {
+        while let Some(group) = self.retries().next_to_acknowledge() {
             self.acknowledge(group);
         }
     }

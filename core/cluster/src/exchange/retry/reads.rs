@@ -6,7 +6,6 @@
 use std::ops::Range;
 
 use pinion_io::{Mono, planted};
-use pinion_state::transaction::postpone;
 use pinion_state::{Read, Reply, ReplyError};
 use pinion_wal::GroupId;
 
@@ -156,7 +155,7 @@ impl<W: Recipient> Retries<W> {
 
     pub(super) fn withhold_read(&mut self, flight: u32, index: u32) {
         let mut read = self.kept(flight).reads.reads[index as usize].take().expect("the read is kept");
-        read.age.since = postpone(read.age.since, read.sent_at, self.terms.now);
+        read.age.since = self.terms.after_attempt(read.age.since, read.sent_at);
         let (due, is_overdue) = (self.terms.retry_at(read.age.since), self.terms.is_overdue(read.age.since));
         self.reads_due = Some(self.reads_due.map_or(due, |earlier| earlier.min(due)));
         self.disturbances += 1;

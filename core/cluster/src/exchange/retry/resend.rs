@@ -14,28 +14,38 @@ use crate::exchange::{Collector, Context};
 const TURN_BYTES_MAX: usize = 4 << 20;
 
 impl<C: Collector> Context<'_, C> {
-    pub(super) fn retries(&mut self) -> &mut Retries<C::Recipient> {
-        self.collector.flights().retries_mut().expect("only a member retries")
+    #[inline]
+    pub(in crate::exchange) fn retries(&mut self) -> &mut Retries<C::Recipient> {
+        &mut self.collector.flights().retries
+    }
+
+    /// An estimate of the oracle's time.
+    #[inline]
+    pub(in crate::exchange) fn oracle_time_ms(&mut self) -> u64 {
+        let (peering, now) = (self.cluster.peering.as_mut(), self.clock.now.mono);
+        peering.map_or_else(|| self.owner.time_ms(), |peering| peering.oracle_time_ms(now))
     }
 
     /// Takes over the time and `request-timeout` at the start of a turn.
+    #[inline]
     pub fn begin_retries(&mut self, timeout_ms: u64) {
-        let (Some(peering), now) = (&mut self.cluster.peering, self.clock.now.mono) else { return };
-
-        let deadline_ms = peering.oracle_time_ms(now) + timeout_ms + IDENTITY_MARGIN_MS;
+        let (now, deadline_ms) =
+            (self.clock.now.mono, self.oracle_time_ms() + timeout_ms + IDENTITY_MARGIN_MS);
         let (linger_ms, routes_version) = (self.owner.linger_ms(), self.cluster.routes.version());
+        let (may_fail_over, start) =
+            (self.cluster.peering.is_some(), now.0 ^ self.clock.now.wall_ms.rotate_left(32));
         let terms = &mut self.retries().terms;
-        *terms = Terms { now, timeout_ms, deadline_ms, linger_ms, routes_version, ..*terms };
+        let session = terms.session ^ if terms.deadline_ms == 0 { u128::from(start) << 64 } else { 0 };
+        *terms = Terms { session, now, timeout_ms, deadline_ms, linger_ms, routes_version, may_fail_over };
     }
 
     /// Queues the withheld reads that are due, and fails those that are overdue.
     pub(in crate::exchange) fn resend_reads(&mut self) {
-        let Some(retries) = self.collector.flights().retries_mut() else { return };
-        let repeated = retries.reads_to_repeat();
+        let repeated = self.retries().reads_to_repeat();
         if !repeated.is_empty() {
             self.withhold_later_reads(repeated);
         }
-        let retries = self.collector.flights().retries_mut().expect("it was just found");
+        let retries = &mut self.collector.flights().retries;
         for (withheld, due) in retries.take_due_reads(|group| self.cluster.is_down(group)) {
             let WithheldRead { flight, index, recipient, .. } = withheld;
             let Due::Again(target @ (group, _), archive, age) = due else {
@@ -87,9 +97,9 @@ impl<C: Collector> Context<'_, C> {
     /// Keeps this turn's batches. Those of a stalled stream stay here.
     pub(in crate::exchange) fn keep_batches(&mut self) {
         let (node, core) = (self.state.node, self.state.core);
-        let Some(retries) = self.collector.flights().retries_mut() else { return };
-
-        for (destination, outbound_buffer) in self.state.outbound_buffers.iter_mut().enumerate() {
+        let retries = &mut self.collector.flights().retries;
+        let outbound_buffers = self.state.outbound_buffers.iter_mut().enumerate();
+        for (destination, outbound_buffer) in outbound_buffers.filter(|(_, it)| !it.batches.is_empty()) {
             outbound_buffer.retain_batches(|open| {
                 let mut batch = open.finish(node, core);
                 let may_leave = retries.keep_batch(open.flight, &mut batch, destination);
@@ -102,9 +112,7 @@ impl<C: Collector> Context<'_, C> {
 
     /// Queues the waiting batches that are due, and fails those that are overdue.
     pub(in crate::exchange) fn resend_batches(&mut self) {
-        let Some(Retries { stalled, streams, terms, .. }) = self.collector.flights().retries_mut() else {
-            return;
-        };
+        let Retries { stalled, streams, terms, .. } = &self.collector.flights().retries;
         let is_due = |group: &GroupId| streams[group].due().is_some_and(|due| due <= terms.now);
         let has_new_routes = terms.routes_version != self.cluster.routes.version();
         let mut room_bytes = TURN_BYTES_MAX;

@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 
 use pinion_io::Mono;
 use pinion_state::limits::DOUBT_MS_MAX;
-use pinion_state::transaction::postpone;
 use pinion_state::{BatchBuf, Identity, Reply, ReplyError, Role};
 use pinion_wal::GroupId;
 
@@ -141,10 +140,10 @@ impl<W> Stream<W> {
     }
 
     /// Counts the time since the last call toward the timeouts, as one attempt.
-    fn count_time(&mut self, now: Mono) {
+    fn count_time(&mut self, terms: &Terms) {
         for batch in &mut self.batches {
             (batch.timed_from, batch.attempted_at) =
-                (postpone(batch.timed_from, batch.attempted_at, now), now);
+                (terms.after_attempt(batch.timed_from, batch.attempted_at), terms.now);
         }
     }
 
@@ -246,7 +245,7 @@ impl<W: Recipient> Retries<W> {
         let failure = failure.filter(|_| command.1 != W::DISCARDED);
         if failure.is_some() && !stream.must_drain {
             // The wait for the later copies counts separately.
-            stream.count_time(self.terms.now);
+            stream.count_time(&self.terms);
         }
         let batch = &mut stream.batches[at];
         if let Some(error) = failure {
@@ -273,7 +272,7 @@ impl<W: Recipient> Retries<W> {
     pub(super) fn end_attempt(&mut self, group: GroupId) {
         let stream = self.streams.get_mut(&group).expect("it is stalled");
         if stream.in_flight == 0 {
-            stream.count_time(self.terms.now);
+            stream.count_time(&self.terms);
         }
     }
 

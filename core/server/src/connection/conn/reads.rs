@@ -1,4 +1,4 @@
-//! The keys of a connection's unanswered reads, on a cluster member.
+//! The keys of a connection's unanswered reads.
 //!
 //! Such a read may be sent again. A later read of the same keys must not overtake it.
 

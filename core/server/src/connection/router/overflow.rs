@@ -5,7 +5,7 @@
 //! half of that is used, the node is *congested*. Each core then executes writes only until they have made
 //! [`STEP_BYTES`] of replies, and pauses for the rest of [`STEP_MS`]. Meanwhile, clients that do not read are disconnected.
 //!
-//! A leader on another node does not pause. A member therefore [fetches a reply again](super::retry) instead.
+//! A leader on another node does not pause. The reply to a kept batch is therefore [fetched again](super::retry) instead.
 //!
 //! The replies of jobs that only read may overflow too. Those with long replies pause as soon as their core overflows,
 //! so they seldom congest the node. If the overflow does not shrink for [`PAUSE_MS_MAX`], they go on and their replies no

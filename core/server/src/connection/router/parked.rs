@@ -50,15 +50,18 @@ impl ReplyRouter {
             Reply::Error(ReplyError::Overloaded) if role == Some(Role::Inquiry) => Outcome::InDoubt,
             // The reply of a successful attempt is no error, so this is a failure of the inquiry.
             Reply::Error(_) if role == Some(Role::Inquiry) => Outcome::Refused,
-            Reply::Error(ReplyError::Moved { .. } | ReplyError::Locked) => Outcome::Displaced,
-            Reply::Error(ReplyError::TryAgain | ReplyError::Overloaded | ReplyError::DeadlinePassed) => {
-                Outcome::Refused
-            }
+            Reply::Error(
+                ReplyError::Moved { .. }
+                | ReplyError::Locked
+                | ReplyError::TryAgain
+                | ReplyError::Overloaded
+                | ReplyError::DeadlinePassed,
+            ) => Outcome::Refused,
             _ => Returned::of(reply).map_or(Outcome::Answered, Outcome::Returned),
         };
         if matches!(outcome, Outcome::Answered) {
-            if let Some((group, retries)) = self.flights.get(flight).writes.zip(self.flights.retries_mut()) {
-                retries.count_reply(group, value_bytes);
+            if let Some(group) = self.flights.get(flight).writes {
+                self.flights.retries.count_reply(group, value_bytes);
             }
             // A later WAIT covers this write.
             if let Some((group, connection)) = self.flights.get(flight).writes.zip(self.conns.get_mut(conn)) {

@@ -22,10 +22,7 @@ impl ReplyRouter {
         if value.len() <= SHORT_REPLY_BYTES || Returned::is(reply) {
             return None;
         }
-        let has_batch = self
-            .flights
-            .retries()
-            .is_some_and(|retries| retries.has_batch(flight) || self.rounds.is_resolve(flight));
+        let has_batch = self.flights.retries.has_batch(flight) || self.rounds.is_resolve(flight);
         let (conn, place) = match waiter {
             Waiter::Parked { conn, place, role: Some(_), .. } => (conn, place),
             Waiter::Conn { conn, place, .. } if has_batch => (conn, place),
@@ -66,7 +63,7 @@ impl ReplyRouter {
         // A read of many pages begins anew, and may be too large by itself.
         let is_rerun = self.conns.get(conn).is_some_and(|it| !it.is_gone())
             && !matches!(waiter, Waiter::Part { gathering, .. } if self.gatherings.get_mut(gathering).held_bytes() > self.send_buffers.bytes_max() / 2)
-            && self.flights.retries_mut().is_some_and(|retries| retries.return_answered_read(flight, index));
+            && self.flights.retries.return_answered_read(flight, index);
         if is_rerun {
             self.throttle(waiter);
             self.note_retry(waiter);
@@ -108,10 +105,7 @@ impl ReplyRouter {
         reply: Reply<'_>,
     ) -> bool {
         if let Some(conn) = self.lacks_room(flight, waiter, reply) {
-            let (lost, retries) = (
-                Reply::Error(ReplyError::Unknown),
-                self.flights.retries_mut().expect("only a member retries"),
-            );
+            let (lost, retries) = (Reply::Error(ReplyError::Unknown), &mut self.flights.retries);
             retries.note_dropped_reply(flight);
             // If the client has stopped reading, the retries take the reply as delivered, and do not ask for it again.
             let has_stopped =

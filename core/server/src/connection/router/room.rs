@@ -1,6 +1,6 @@
 //! Decides whether a reply fits in memory, and paces the reads of connections with large replies.
 //!
-//! The size of a reply is unknown until the read has run, and a standalone node cannot run it twice: later
+//! The size of a reply is unknown until the read has run, and a direct read cannot run twice: later
 //! writes of its connection may have been applied. So a pipeline can ask for more than fits. Two
 //! rules keep that rare, and make a retry succeed:
 //!

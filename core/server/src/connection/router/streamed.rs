@@ -5,7 +5,7 @@
 //! | only the oldest reply of a connection is fetched | its chunks can leave at once |
 //! | chunks come from the replica that ran the read, even if it no longer leads | only it has the snapshot |
 //! | while memory is spare, chunks are fetched ahead and the first byte waits | a failure then costs nothing |
-//! | a reply that is lost before its first byte counts as a refused read | a member repeats it |
+//! | a reply that is lost before its first byte counts as a refused read | the core repeats it |
 //! | one that is lost later closes the connection | RESP cannot take back a part of a reply |
 
 use std::cell::OnceCell;
@@ -239,9 +239,7 @@ impl ReplyRouter {
         if reply.has_begun {
             self.flights.release(flight);
             self.streamed.broken.push(reply.conn);
-        } else if error == ReplyError::TryAgain
-            && self.flights.retries_mut().is_some_and(|retries| retries.repeat_answered_read(flight, index))
-        {
+        } else if error == ReplyError::TryAgain && self.flights.retries.repeat_answered_read(flight, index) {
             self.note_retry(reply.client());
         } else {
             self.finish(reply.client(), flight, Reply::Error(error));

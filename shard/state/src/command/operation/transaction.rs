@@ -85,8 +85,6 @@ operations! {
         id: &'a TransactionId, positions: Option<Sequence<'a, u64>>,
         is_shared: bool, is_first: bool, waits: bool, wants_timestamp: bool, lease_ms: u64,
     } => unanswered;
-    /// Returns all batches and reads of the sender that wait at the gate.
-    read 18 Recall { nothing: Nothing<'a> } => unanswered;
     /// Writes element rows of a generation that only the commit of the transaction makes visible.
     write 19 Spill { id: &'a TransactionId, effects: Effects<'a> } => spill;
     /// Lets reads pass the locks of a transaction until it logs its commit, or until this time of the oracle.
