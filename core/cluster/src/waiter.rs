@@ -36,6 +36,13 @@ pub enum Waiter {
         /// Which part.
         part: u32,
     },
+    /// One share of a command that a window has divided among groups.
+    Share {
+        /// Tells the divided commands of a core apart.
+        whole: u32,
+        /// Which share.
+        share: u32,
+    },
     /// All clients in WAIT.
     Census {
         /// The id of the data group that was asked for its copies.

@@ -71,6 +71,19 @@ pub struct Transaction {
     /// The slots of the keys that were watched or queued.
     span: Span,
     held_bytes: usize,
+    /// The server fills it in as it queues commands.
+    pub division: Division,
+}
+
+/// What decides whether the commands of a block can be sent separately.
+#[derive(Debug, Default)]
+pub struct Division {
+    /// The slot of each queued command that is fit for it.
+    pub slots: Vec<Slot>,
+    /// An upper bound on their encoded size.
+    pub bytes: usize,
+    /// Whether the reply to one of them depends on the data.
+    pub has_results: bool,
 }
 
 /// One WATCH command. The connection shares it with the reply that it waits for.
@@ -139,6 +152,14 @@ impl Transaction {
 
     pub const fn writes(&self) -> bool {
         self.writes
+    }
+
+    /// Whether it watches no key, and has only commands that can be sent separately.
+    pub fn is_divisible(&self) -> bool {
+        let count = self.division.slots.len();
+        count > 0
+            && self.queued() == Some(count)
+            && !(self.is_watching() || self.lost_watch || self.is_aborted)
     }
 
     pub const fn has_scripts(&self) -> bool {

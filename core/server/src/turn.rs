@@ -44,6 +44,7 @@
 mod coordination;
 mod direct;
 mod dispatch;
+mod division;
 mod events;
 mod figures;
 mod keys;

@@ -54,6 +54,7 @@ mod scale;
 mod scheduler;
 mod scripts;
 mod sentinel;
+mod shares;
 mod shipping;
 mod single_rows;
 mod snapshots;

@@ -72,7 +72,7 @@ pub struct Park<'a> {
     pub consumer_group: &'a [u8],
     /// It waits for this many of the operation's first keys.
     pub key_count: u32,
-    /// The identity of its attempts, if they write and the sender is a member of a cluster.
+    /// The identity of its attempts, if they write.
     pub identity: Option<Identity>,
 }
 

@@ -20,6 +20,7 @@ mod reports;
 mod retry;
 mod room;
 mod script;
+mod shares;
 mod streamed;
 mod validated;
 
@@ -48,6 +49,7 @@ use pinion_state::{
 };
 pub use record::Record;
 use record::{LastTurn, Measured, Run};
+pub(crate) use shares::{Combined, Divided};
 
 use super::allowance::Allowance;
 use super::conn::{Connection, Conns, LONG_BYTES, Passed, Sketch};
@@ -109,6 +111,7 @@ pub struct ReplyRouter {
     pub flights: Flights<Waiter>,
     pub rounds: Rounds<Waiter>,
     pub(crate) validation: validated::Validation,
+    pub(crate) divided: slab::Slab<Divided>,
     pub gatherings: Gatherings,
     /// The complete reports, which the admin module encodes.
     pub reports: Vec<u32>,
@@ -179,6 +182,7 @@ impl ReplyRouter {
             flights: Flights::new(awaited_max, retries),
             rounds: Rounds::default(),
             validation: validated::Validation::default(),
+            divided: slab::Slab::new(),
             gatherings: Gatherings::default(),
             reports: Vec::new(),
             next_pages: Vec::new(),
@@ -448,6 +452,7 @@ impl ReplyRouter {
                 let step = self.gatherings.get_mut(gathering).part(part, reply);
                 self.step(gathering, part, flight, step);
             }
+            Waiter::Share { whole, share } => self.take_share((whole, share), flight, reply),
             Waiter::Census { place } => {
                 let copies = if let Reply::Bulk(bytes) = reply { Copies::from_bytes(bytes) } else { None };
                 self.counted.push((place, copies));
@@ -558,6 +563,7 @@ impl ReplyRouter {
         assert!(self.open.is_none(), "an array lacks elements");
         self.flights.check();
         self.rounds.check();
+        assert!(self.divided.len() <= self.flights.held(), "a divided command is forgotten");
         self.conns.iter().for_each(crate::connection::conn::Connection::check);
         let held: usize =
             self.conns.iter().map(|conn| conn.unsent_bytes + conn.out.len() + conn.ring.early_bytes()).sum();

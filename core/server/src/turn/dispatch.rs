@@ -77,6 +77,8 @@ impl Core {
             }
             (Way::Handler, _) => self.act(conn, command, action, *request),
             (Way::RoundOfKeys, Action::Keyed(keyed)) => self.join_round_by_key(conn, command, keyed),
+            (Way::Shares, Action::Keyed(keyed)) => self.divide_keys(conn, command, keyed),
+            (Way::Shares, _) => self.exec(conn, true),
             (_, Action::PubSub(ask)) => self.batch_message(conn, command, *ask, request),
             (way, _) => self.send_keys(conn, command, action, way),
         }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a [direct read](super::direct) or a write in a [round](super::rounds) | this core has its group, and all outstanding commands are of these kinds |
 //! | a [window of writes, or validated reads](super::spread) | it is part of a pipeline, and nothing else is outstanding |
+//! | [shares](super::division) of such a window | it is an MSET, a DEL or a simple MULTI block |
 //! | through the exchange, or a handler of its own | nothing is outstanding, or only commands of its [`Run`] |
 //! | a job of the coordinator | no single group can run it; or a long pipeline has had to wait, and this window of it follows |
 //! | it waits for the earlier replies | otherwise |
@@ -53,6 +54,8 @@ pub(super) enum Way {
     RoundOfKeys,
     /// It joins the window of its connection.
     Window(Span),
+    /// Its shares join that window.
+    Shares,
     /// It is a validated read.
     Validated(Span),
     /// It goes to the leader of a group.
@@ -162,7 +165,10 @@ impl Core {
             let must_wait = needs_all_replies(action) && self.connections.is_owed(conn);
             return if must_wait { Err(EarlierReplies) } else { Ok(Way::Handler) };
         }
-        if is_take(command, action) && !self.connections.router.may_take(conn) {
+        if is_take(command, action)
+            && !self.connections.transaction(conn).is_some_and(Transaction::is_divisible)
+            && !self.connections.router.may_take(conn)
+        {
             return Err(EarlierReplies);
         }
         if self.connection(conn).order.is_active() && self.follow_pipeline(conn, command, action, request)? {
@@ -271,6 +277,11 @@ impl Core {
         let (run, way) = match way {
             Way::Leader(route, span) if run == Run::Alone && !planted::is("order-ignored") => {
                 self.choose_spread(conn, command, (action, request), (route, span)).unwrap_or((run, way))
+            }
+            Way::Job(..) | Way::Handler
+                if run == Run::Alone && self.may_divide(conn, command, (action, request)) =>
+            {
+                (Run::Window, Way::Shares)
             }
             way => (run, way),
         };

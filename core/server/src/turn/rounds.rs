@@ -141,12 +141,16 @@ impl Core {
         }
     }
 
+    /// Whether events make a plain SET read the old row of its key.
+    pub(super) const fn do_sets_read_rows(&self) -> bool {
+        let interest = self.connections.router.feed.interest;
+        interest.new_keys || interest.expiry
+    }
+
     #[inline(never)]
     fn admit_several(&mut self, action: &Action<'_>, bytes: usize) -> Result<Way, Admission> {
-        let interest = self.connections.router.feed.interest;
-        let reads_keys = interest.new_keys || interest.expiry;
         let may_divide = divisible(action).is_some()
-            && !reads_keys
+            && !self.do_sets_read_rows()
             && bytes + WRITE_OVERHEAD_BYTES <= self.owner.round_bytes_max();
         let (mut way, mut positions) = (Ok(None), SmallVec::<u64, 16>::new());
         action.for_each_key(|key| {

@@ -8,22 +8,23 @@ use pinion_cluster::coordinator::{Job, Position};
 use pinion_cluster::exchange::prepared::{WINDOW_BYTES_MAX, WindowWrite};
 use pinion_cluster::routing::route::Route;
 use pinion_cluster::waiter::Waiter;
-use pinion_command::{Action, CommandId, Span};
+use pinion_command::{Action, CommandId, Keyed, KeyedKind, Span};
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_state::members::Level;
 use pinion_state::operation::keyspace::Query;
 use pinion_state::operation::{Encode, OperationBuf, Program};
-use pinion_state::{Keyspace, Read};
+use pinion_state::{Command, Expire, Keyspace, Read, SetWhen};
 use smallvec::SmallVec;
 
 use super::Core;
 use super::order::Way;
 use super::rounds::{fits_round, is_bounded};
+use crate::connection::conn::Connection;
 use crate::connection::conn::order::Run;
 
 /// A connection returns to the rounds of its core's log after this many writes in a row for that log.
-const LOCAL_WRITES_MIN: u8 = 32;
+pub(super) const LOCAL_WRITES_MIN: u8 = 32;
 
 fn is_plain_read(action: &Action<'_>) -> bool {
     match action {
@@ -37,7 +38,38 @@ fn is_plain_read(action: &Action<'_>) -> bool {
     }
 }
 
+/// Whether the reply to a write depends on the data.
+#[inline]
+pub(super) const fn has_result(action: &Action<'_>) -> bool {
+    !matches!(
+        action,
+        Action::Write(Command::Set { when: SetWhen::Always, expire: Expire::Clear, get: false, .. })
+            | Action::Keyed(Keyed { kind: KeyedKind::MSet, .. })
+    )
+}
+
 impl Core {
+    /// Whether a connection may use windows and validated reads.
+    #[inline]
+    pub(super) fn may_spread(&self, connection: &Connection) -> bool {
+        (self.cluster.peering.is_some() || self.settings.cores > 1)
+            && self.is_strict(connection)
+            && self.level() >= Level::RELEASE_0_4
+    }
+
+    /// The encoded size of a write that a window can hold.
+    #[inline]
+    pub(super) fn bytes_in_window(
+        &self,
+        command: CommandId,
+        action: &Action<'_>,
+        request: &Request<'_>,
+    ) -> Option<usize> {
+        let fits =
+            fits_round(action) && is_bounded(command, action, request, self.connections.request_bytes());
+        fits.then(|| self.encoded_bytes(action, request)).filter(|bytes| *bytes <= WINDOW_BYTES_MAX)
+    }
+
     /// The run and the way of a command for one group, if it can overlap with others of its pipeline.
     #[inline]
     pub(super) fn choose_spread(
@@ -47,12 +79,8 @@ impl Core {
         (action, request): (&Action<'_>, &Request<'_>),
         (route, span): (Route, Span),
     ) -> Option<(Run, Way)> {
-        let (connection, is_member) = (self.connection(conn), self.cluster.peering.is_some());
-        if !(is_member || self.settings.cores > 1)
-            || self.connections.is_lone_command(conn)
-            || !self.is_strict(connection)
-            || self.level() < Level::RELEASE_0_4
-        {
+        let connection = self.connection(conn);
+        if !self.may_spread(connection) || self.connections.is_lone_command(conn) {
             return None;
         }
         if is_plain_read(action) {
@@ -61,9 +89,7 @@ impl Core {
                 connection.session.client.tracking.is_none() && connection.replica_reads.is_none();
             return may_validate.then_some((Run::Reads, Way::Validated(span)));
         }
-        let joins = fits_round(action)
-            && is_bounded(command, action, request, self.connections.request_bytes())
-            && self.encoded_bytes(action, request) <= WINDOW_BYTES_MAX
+        let joins = self.bytes_in_window(command, action, request).is_some()
             && self.connections.router.rounds.admits(&self.cluster, route.group, self.clock.now.mono);
         let is_local = route.core == self.settings.core;
         let spread_writes = &mut self.connection_mut(conn).order.spread_writes;
@@ -85,7 +111,10 @@ impl Core {
             Run::Window => self.connections.router.rounds.continues_window(
                 conn,
                 Keyspace::of_database(connection.session.client.database),
-                self.encoded_bytes(action, request),
+                match (action, connection.transaction.as_deref()) {
+                    (Action::Transaction(_), Some(block)) => block.division.bytes,
+                    _ => self.encoded_bytes(action, request),
+                },
             ),
             Run::Reads => connection.read_window.as_ref().is_some_and(|window| window.takes_more()),
             _ => true,
@@ -102,15 +131,38 @@ impl Core {
     ) {
         let (place, mut positions) = (self.cluster.routes.place_of(span.first()), SmallVec::<u64, 4>::new());
         action.for_each_key(|key| positions.push(key.position().0));
+        self.count_in_window(conn);
+        self.add_to_window(conn, (place, program, &positions), has_result(action), recipient);
+    }
+
+    /// Counts a command that has just taken its place in the pipeline, and now joins a window.
+    #[inline]
+    pub(super) fn count_in_window(&mut self, conn: ConnId) {
+        self.connections.router.counters.writes += 1;
+        let Connection { order, ring, .. } = self.connection_mut(conn);
+        if ring.len() == 1 {
+            (order.has_failed_window, order.has_divided) = (false, false);
+        }
+    }
+
+    /// Adds a program to the window, with the place of its group and the positions of its keys.
+    #[inline]
+    pub(super) fn add_to_window(
+        &mut self,
+        conn: ConnId,
+        (place, program, positions): (u32, &Program<'_>, &[u64]),
+        has_result: bool,
+        recipient: Waiter,
+    ) {
         let router = &mut self.connections.router;
-        router.counters.writes += 1;
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
         connection.wrote(self.cluster.routes.at(place).group);
-        connection.order.has_failed_window &= connection.ring.len() > 1;
         let keyspace = Keyspace::of_database(connection.session.client.database);
-        let is_observed = router.feed.interest.events || router.feed.interest.keys;
+        // A reply must not precede the events and invalidations of its write.
+        let has_result = has_result || router.feed.interest.events || router.feed.interest.keys;
+        let is_share = matches!(recipient, Waiter::Share { .. });
         let write =
-            WindowWrite { conn, keyspace, place, program, positions: &positions, is_observed, recipient };
+            WindowWrite { conn, keyspace, place, program, positions, has_result, is_share, recipient };
         let (link, timeout_ms) = (self.coordinator.link.clone(), self.live.request_timeout_ms);
         self.exchange().join_window(&write, &link, timeout_ms);
     }

@@ -40,7 +40,7 @@ impl Core {
             (TransactionAsk::Exec, false) => "ERR EXEC without MULTI",
             (TransactionAsk::Discard, false) => "ERR DISCARD without MULTI",
             (TransactionAsk::Once(_), _) => "ERR PINION ONCE works only inside MULTI",
-            (TransactionAsk::Exec, true) => return self.exec(conn),
+            (TransactionAsk::Exec, true) => return self.exec(conn, false),
             (TransactionAsk::Watch, false) => return self.watch(conn, &request),
             (TransactionAsk::Multi | TransactionAsk::Discard | TransactionAsk::Unwatch, _) => {
                 match ask {
@@ -64,7 +64,10 @@ impl Core {
     ) {
         let queue = |transaction: &mut Transaction| transaction.queue(command, request, action);
         match self.connections.grow_transaction(conn, queue) {
-            Ok(()) => self.connections.answer(conn, |encoder| encoder.simple("QUEUED")),
+            Ok(()) => {
+                action.into_iter().for_each(|action| self.note_queued(conn, command, action, request));
+                self.connections.answer(conn, |encoder| encoder.simple("QUEUED"));
+            }
             Err(error) => self.connections.refuse(conn, &error),
         }
     }
@@ -118,7 +121,7 @@ impl Core {
         }
     }
 
-    fn exec(&mut self, conn: ConnId) {
+    pub(super) fn exec(&mut self, conn: ConnId, is_divided: bool) {
         let transaction = self.connections.take_transaction(conn).expect("MULTI has opened it");
         if transaction.is_aborted() {
             let text = b"EXECABORT Transaction discarded because of previous errors.";
@@ -178,6 +181,15 @@ impl Core {
             Ok(Execution::Scripts(watches, steps, plan)) => {
                 let job = self.script_job(conn, watches, &mut steps.into_iter());
                 self.submit_block(conn, EXEC, guarded(self, job), plan);
+            }
+            Ok(Execution::Remote(operation, plan)) if is_divided => {
+                if self.redirect_span(conn, transaction.span()) {
+                    return;
+                }
+                self.connections.portion().take_unpacked(transaction.division.bytes);
+                let gathering = self.connections.gather(conn, EXEC, Shape::Exec(plan), 1);
+                let waiter = Waiter::Part { gathering, part: 0 };
+                self.divide_block(conn, &operation, transaction.division.has_results, waiter);
             }
             Ok(Execution::Remote(operation, plan)) if self.needs_coordinator(&transaction) => {
                 self.submit_block(conn, EXEC, guarded(self, self.job_of(conn, operation)), plan);

@@ -36,7 +36,7 @@ impl Scene {
 /// S4: group 16 has prepared a transaction, and its primary, group 17, has lost its majority.
 #[test]
 fn a_split_that_cannot_lock_its_group_backs_off_and_can_be_abandoned() {
-    let mut scene = scene_of(options(530, 5, 2));
+    let mut scene = scene_of(options(530, 5, 2)).with_locks();
     scene.wait(4_000);
     scene.send(0, "MULTI, INCR @0, SET @2 longer, EXEC");
     while scene.prepared() == 0 {

@@ -109,7 +109,7 @@ fn a_merge_survives_a_crash_between_disk_operations() {
 /// S5: the source has prepared a write of a key that moves, and the primary is slow to decide.
 #[test]
 fn a_prepared_transaction_is_resolved_before_its_key_moves() {
-    let mut scene = Scene::new(512);
+    let mut scene = Scene::locking(512);
     let slot = pinion_state::Key::new(scene.expand("@1").as_bytes()).slot().0;
     let job = scene.begin(&split(slot));
     while scene.catalog().jobs[&job].phase < Phase::Handing {

@@ -14,7 +14,7 @@ pub fn single(seed: u64) -> Scene {
     let mut cluster = Cluster::start(vec![NodeOptions::small(1, 3, seed)]);
     cluster.run_until(3_000, |_| false);
     let keys = keys_led(&mut cluster, 0).try_into().expect("it leads all groups");
-    Scene::of(cluster, keys)
+    Scene::of(cluster, keys).with_locks()
 }
 
 /// Waits no longer than asked. The end of a cut that affects nothing keeps the time from jumping further.
@@ -42,7 +42,7 @@ fn reads_of_several_groups_need_no_transaction() {
 #[test]
 fn a_local_read_waits_until_a_committed_transaction_is_resolved() {
     for (node, other) in [(0, 1), (1, 2), (2, 0)] {
-        let mut scene = Scene::new(731);
+        let mut scene = Scene::locking(731);
         slow_disk(&mut scene.cluster, node, 120);
         assert_eq!(scene.ask(other, &format!("MSET @{node} 1 @{other} longer")), "+OK");
         assert_eq!(scene.ask(node, &format!("MGET @{node} @{node}")), "*2 1 1");
@@ -51,7 +51,7 @@ fn a_local_read_waits_until_a_committed_transaction_is_resolved() {
 
 #[test]
 fn a_deposed_leader_answers_no_local_read() {
-    let mut scene = Scene::new(732);
+    let mut scene = Scene::locking(732);
     assert_eq!(scene.ask(0, "SET @0 old, MGET @0 @0"), "+OK *2 old old");
     scene.cluster.node_mut(0).expect("it runs").pause(0, 8_000);
     [1, 2].into_iter().for_each(|node| scene.cluster.cut(node, 0, 8_500));
@@ -81,7 +81,7 @@ fn first_entries(cluster: &mut Cluster) -> u64 {
     };
     let (before, client) = (entries(cluster), cluster.connect(0, 0));
     let keys = keys_led(cluster, 0);
-    cluster.send(client, &words(&format!("MSET {} v", keys.join(" v "))));
+    cluster.send(client, &words(&format!("MSETNX {} v", keys.join(" v "))));
     assert!(cluster.run_until(MILLIS, |cluster| entries(cluster) > before));
     entries(cluster) - before
 }

@@ -7,6 +7,8 @@ use super::transactions::Scene;
 use super::*;
 
 const LOCKED_MILLIS: u64 = 700;
+/// The first holds intents on keys 0 and 1, and the second holds locks.
+const HOLDERS: [&str; 2] = ["MSET @0 1 @1 1", "MSETNX @0 1 @1 1"];
 
 /// Key 0 is locked until the returned time. The clients use core 0 of node 0.
 fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_io::Mono) {
@@ -40,11 +42,11 @@ fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_io::Mono) {
 
 #[test]
 fn other_clients_of_a_single_node_go_on() {
-    for owner in [0, 1] {
+    for (owner, holder) in [0, 1].into_iter().flat_map(|owner| HOLDERS.map(|holder| (owner, holder))) {
         let mut scene = single_node(440, 3, [owner, 2, 1 - owner]);
         scene.cluster.node_mut(0).expect("the node runs").pause(2, LOCKED_MILLIS);
         let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
-        send_on(&mut scene, 1, "MSET @0 1 @1 1");
+        send_on(&mut scene, 1, holder);
         scene.pass(20);
         check_bystanders(&mut scene, unlocked_at);
     }
@@ -52,13 +54,13 @@ fn other_clients_of_a_single_node_go_on() {
 
 #[test]
 fn other_clients_of_a_member_go_on() {
-    for leader in [0, 1] {
+    for (leader, holder) in [0, 1].into_iter().flat_map(|leader| HOLDERS.map(|holder| (leader, holder))) {
         let mut cluster = spread(441);
         let keys = [leader, 2, 1 - leader].map(|node| keys_led(&mut cluster, node).remove(0));
         let mut scene = Scene::of(cluster, keys);
         scene.cluster.cut(2, 1, LOCKED_MILLIS);
         let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
-        scene.send(1, "MSET @0 1 @1 1");
+        scene.send(1, holder);
         scene.pass(20);
         check_bystanders(&mut scene, unlocked_at);
     }
@@ -77,16 +79,18 @@ fn a_scan_keeps_its_place() {
 
 #[test]
 fn a_waiting_scan_holds_back_no_write() {
-    let mut scene = single_node(443, 3, [0, 2, 1]);
-    scene.cluster.node_mut(0).unwrap().pause(2, LOCKED_MILLIS);
-    let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
-    send_on(&mut scene, 1, "MSET @0 1 @1 1");
-    scene.pass(20);
-    let scanner = scene.send(0, "SET {@0}own 1, KEYS *own");
-    scene.pass(20);
-    assert_eq!(scene.ask(0, "INCR {@0}b, MSET {@0}c 1 {@2}c 2"), ":1 +OK");
-    assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the scan");
-    assert_eq!(scene.replies(scanner).unwrap(), scene.expand("+OK *1 {@0}own"));
+    for holder in HOLDERS {
+        let mut scene = single_node(443, 3, [0, 2, 1]);
+        scene.cluster.node_mut(0).unwrap().pause(2, LOCKED_MILLIS);
+        let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
+        send_on(&mut scene, 1, holder);
+        scene.pass(20);
+        let scanner = scene.send(0, "SET {@0}own 1, KEYS *own");
+        scene.pass(20);
+        assert_eq!(scene.ask(0, "INCR {@0}b, MSET {@0}c 1 {@2}c 2"), ":1 +OK");
+        assert!(scene.cluster.now() < unlocked_at, "other clients have waited for the scan after {holder}");
+        assert_eq!(scene.replies(scanner).unwrap(), scene.expand("+OK *1 {@0}own"));
+    }
 }
 
 /// Three nodes with slow disks. Keys 1 and 2 are hashes whose copy takes seconds.

@@ -4,7 +4,7 @@ use super::leadership::slow_disk;
 use super::transactions::Scene;
 
 fn with_old_values(seed: u64) -> Scene {
-    let mut scene = Scene::new(seed);
+    let mut scene = Scene::locking(seed);
     scene.ask(0, "MSET @1 old @2 old");
     scene.wait(100);
     assert_eq!(scene.ask(0, "MGET @1 @2"), "*2 old old");

@@ -33,7 +33,7 @@ pub fn counted(scene: &Scene, counter: fn(&Counters) -> u64) -> u64 {
     scene.cluster.node(0).expect("it runs").machines().map(|core| counter(core.counted())).sum()
 }
 
-fn prepared(scene: &mut Scene) -> usize {
+pub fn prepared(scene: &mut Scene) -> usize {
     scene.open_transactions(|open| open.record_state.is_prepared())
 }
 
@@ -166,7 +166,7 @@ fn recovery_finishes_the_round_of_a_dead_origin_and_wakes_blocked_clients() {
 /// O11: the other window of the round does not wait.
 #[test]
 fn a_lock_drops_only_the_windows_on_its_keys() {
-    let mut scene = Scene::new(447);
+    let mut scene = Scene::locking(447);
     // The block holds key 1, and waits for a lock in the group of key 0.
     scene.cluster.cut(1, 0, 400);
     let block = scene.send(1, "MULTI, INCR @1, INCR @0, EXEC");
@@ -239,7 +239,7 @@ fn a_stuck_intent_drops_only_the_windows_on_its_keys() {
 
 #[test]
 fn a_long_dropped_window_commits_as_a_batch() {
-    let mut scene = Scene::new(447);
+    let mut scene = Scene::locking(447);
     scene.cluster.cut(1, 0, 100);
     scene.send(1, "MULTI, INCR @1, INCR @0, EXEC");
     wait(&mut scene, 10);

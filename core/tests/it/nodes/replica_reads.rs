@@ -90,7 +90,7 @@ fn a_replica_shows_no_write_before_its_leader_does() {
 /// L3, T11
 #[test]
 fn a_key_of_an_unresolved_transaction_is_read_at_the_leader() {
-    let mut scene = Scene::new(552);
+    let mut scene = Scene::locking(552);
     let reader = scene.reader(2, "REPLICA");
     slow_disk(&mut scene.cluster, 1, SLOW_MILLIS);
     assert_eq!(scene.ask(0, "MSET @1 1 @2 longer"), "+OK");
@@ -222,7 +222,7 @@ fn a_token_carries_a_session_to_another_node() {
 /// L4: a read of a locked key goes to the leader, and sees more than the vouch does.
 #[test]
 fn a_session_does_not_fall_behind_a_read_at_the_leader() {
-    let mut scene = Scene::new(561);
+    let mut scene = Scene::locking(561);
     let session = scene.reader(2, "SESSION");
     slow_disk(&mut scene.cluster, 1, 10);
     assert_eq!(scene.ask(0, "MSET @1 1 @2 longer"), "+OK");

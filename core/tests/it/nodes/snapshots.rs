@@ -185,7 +185,7 @@ fn snapshots_are_consistent_and_stable_under_faults() {
 /// B1: the cut comes after the primary has committed, and before the secondary has applied its part.
 #[test]
 fn a_cut_does_not_divide_a_transaction() {
-    let mut scene = Scene::new(601);
+    let mut scene = Scene::locking(601);
     scene.send(0, "MULTI, INCRBY @1 100000, DECRBY @2 100000, EXEC");
     while scene.prepared() == 0 {
         scene.cluster.step();

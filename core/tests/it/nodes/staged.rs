@@ -10,7 +10,7 @@ const BLOCK: &str = "MULTI, INCR @1, INCR @2, SET {@2}filler 12345678, EXEC";
 
 #[test]
 fn an_acknowledged_commit_outlasts_all_nodes_without_a_decision() {
-    let mut scene = Scene::new(430);
+    let mut scene = Scene::locking(430);
     (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
     assert_eq!(scene.ask(0, BLOCK), "+OK *3 :1 :1 +OK");
     assert_eq!(scene.open_transactions(|open| matches!(open.record_state, RecordState::Prepared { .. })), 2);
@@ -32,7 +32,7 @@ fn lock_secondary(scene: &mut Scene) -> ClusterClient {
 
 #[test]
 fn recovery_aborts_if_a_prepare_is_lost() {
-    let mut scene = Scene::new(431);
+    let mut scene = Scene::locking(431);
     lock_secondary(&mut scene);
     scene.cluster.cut(0, 1, 3_000);
     scene.wait(400);
@@ -49,7 +49,7 @@ fn recovery_aborts_if_a_prepare_is_lost() {
 
 #[test]
 fn a_coordinator_learns_that_recovery_has_committed() {
-    let mut scene = Scene::new(432);
+    let mut scene = Scene::locking(432);
     let client = lock_secondary(&mut scene);
     scene.cluster.cut(1, 0, 900);
     scene.wait(700);

@@ -14,18 +14,28 @@ const SLOW_MILLIS: u64 = 120;
 pub struct Scene {
     pub cluster: Cluster,
     keys: [String; 3],
+    takes_locks: bool,
 }
 
 impl Scene {
     pub fn new(seed: u64) -> Self {
         let mut cluster = spread(seed);
         let keys = [0, 1, 2].map(|node| keys_led(&mut cluster, node).remove(0));
-        Self { cluster, keys }
+        Self::of(cluster, keys)
+    }
+
+    /// The same, and MSET and every MULTI block take locks.
+    pub fn locking(seed: u64) -> Self {
+        Self::new(seed).with_locks()
+    }
+
+    pub fn with_locks(self) -> Self {
+        Self { takes_locks: true, ..self }
     }
 
     /// Any cluster, with three keys of the caller's choice.
     pub const fn of(cluster: Cluster, keys: [String; 3]) -> Self {
-        Self { cluster, keys }
+        Self { cluster, keys, takes_locks: false }
     }
 
     /// Replaces `@0` to `@2` by the keys.
@@ -35,7 +45,10 @@ impl Scene {
 
     /// Sends a pipeline through a new connection.
     pub fn send(&mut self, node: usize, pipeline: &str) -> ClusterClient {
-        let pipeline = self.expand(&format!("{pipeline}, ECHO end-of-replies"));
+        // The relaxed mode divides no command.
+        let is_relaxed = self.takes_locks && (pipeline.contains("MSET") || pipeline.contains("MULTI"));
+        let mode = if is_relaxed { "CLIENT REPLY SKIP, PINION ORDER RELAXED, " } else { "" };
+        let pipeline = self.expand(&format!("{mode}{pipeline}, ECHO end-of-replies"));
         let client = self.cluster.connect(node, 0);
         self.cluster.send(client, &pipeline.split(", ").flat_map(words).collect::<Vec<u8>>());
         client
@@ -125,7 +138,7 @@ fn commands_and_blocks_take_keys_of_all_nodes() {
 /// T7: the transaction reads key 1 and writes key 2. It loses its lock on key 1 before it has the other.
 #[test]
 fn a_key_that_was_only_read_is_validated() {
-    let mut scene = Scene::new(401);
+    let mut scene = Scene::locking(401);
     scene.ask(0, "SET @1 old");
     let client = scene.start_with_one_lock_late("COPY @1 @2 REPLACE");
     scene.move_leader_of_key_1();
@@ -137,7 +150,7 @@ fn a_key_that_was_only_read_is_validated() {
 
 /// `large` is the key whose group becomes the primary.
 fn lose_a_lock_before_the_commit(large: &str) {
-    let mut scene = Scene::new(402);
+    let mut scene = Scene::locking(402);
     let filler = "x".repeat(100);
     let block = format!("MULTI, SET {{{large}}}filler {filler}, INCR @1, INCR @2, EXEC");
     let client = scene.start_with_one_lock_late(&block);
@@ -162,7 +175,7 @@ fn a_commit_in_a_later_term_fails() {
 /// T8: the transaction counts a set of key 1, and a member is added before it has its other lock.
 #[test]
 fn an_element_that_is_added_under_a_transaction_is_no_phantom() {
-    let mut scene = Scene::new(412);
+    let mut scene = Scene::locking(412);
     scene.ask(0, &format!("SADD @1 {}", "x".repeat(2_000)));
     let client = scene.start_with_one_lock_late("MULTI, SCARD @1, SET @2 counted, EXEC");
     scene.move_leader_of_key_1();
@@ -174,7 +187,7 @@ fn an_element_that_is_added_under_a_transaction_is_no_phantom() {
 /// T11
 #[test]
 fn a_read_waits_until_a_committed_transaction_is_resolved() {
-    let mut scene = Scene::new(403);
+    let mut scene = Scene::locking(403);
     slow_disk(&mut scene.cluster, 1, SLOW_MILLIS);
     assert_eq!(scene.ask(0, "MSET @1 1 @2 longer"), "+OK");
     assert_eq!(scene.prepared(), 1);
@@ -185,7 +198,7 @@ fn a_read_waits_until_a_committed_transaction_is_resolved() {
 /// T11
 #[test]
 fn a_new_leader_keeps_the_locks_of_a_prepared_transaction() {
-    let mut scene = Scene::new(404);
+    let mut scene = Scene::locking(404);
     slow_disk(&mut scene.cluster, 2, 2 * SLOW_MILLIS);
     let client = scene.send(0, "MULTI, INCR @1, SET @2 longer, EXEC");
     scene.wait(20);
@@ -198,7 +211,7 @@ fn a_new_leader_keeps_the_locks_of_a_prepared_transaction() {
 /// T6: the key's time passes between the transaction's run and its resolution.
 #[test]
 fn a_locked_key_does_not_expire_under_its_transaction() {
-    let mut scene = Scene::new(405);
+    let mut scene = Scene::locking(405);
     assert_eq!(scene.ask(0, "SET @1 v PX 60"), "+OK");
     slow_disk(&mut scene.cluster, 2, 2 * SLOW_MILLIS);
     let client = scene.send(0, "MULTI, PERSIST @1, SET @2 longer, EXEC");
@@ -212,7 +225,7 @@ fn disturb_at_every_step(seed: u64, disturb: impl Fn(&mut Cluster)) {
     const BLOCK: &str = "MULTI, INCR @1, INCR @2, SET {@2}filler 12345678, EXEC";
     let mut recovered = 0;
     for steps in (0..).step_by(7) {
-        let mut scene = Scene::new(seed);
+        let mut scene = Scene::locking(seed);
         let client = scene.send(0, BLOCK);
         let mut was_open = false;
         for _ in 0..steps {
@@ -268,7 +281,7 @@ fn a_transaction_applies_once_although_its_links_break() {
 /// The prepared effects are in tables when all nodes lose power.
 #[test]
 fn a_large_prepared_transaction_survives_the_restart_of_all_nodes() {
-    let mut scene = Scene::new(410);
+    let mut scene = Scene::locking(410);
     let value = |bytes: usize| "v".repeat(bytes);
     let client = scene.send(0, &format!("MSET @1 {} @2 {}", value(1_200_000), value(1_300_000)));
     while scene.prepared() == 0 {
@@ -294,7 +307,7 @@ fn a_large_prepared_transaction_survives_the_restart_of_all_nodes() {
 fn transactions_on_a_hot_key_share_commits_and_never_starve() {
     const CLIENTS: usize = 12;
     const ROUNDS: usize = 20;
-    let mut scene = Scene::new(411);
+    let mut scene = Scene::locking(411);
     let pipeline = |line: &str| [line; ROUNDS].join(", ");
     let clients: Vec<_> = (0..CLIENTS)
         .flat_map(|n| {

@@ -269,6 +269,7 @@ fn overload_is_answered_in_place_with_a_typed_error() {
     assert!(writes_refused_in_overload(100) > 0, "nothing was refused");
 }
 
+/// O5
 #[test]
 fn a_single_node_retries_refused_writes_until_the_timeout() {
     assert_eq!(writes_refused_in_overload(10_000), 0);

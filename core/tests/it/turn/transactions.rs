@@ -261,7 +261,7 @@ fn a_write_waits_for_a_lock_until_the_request_timeout() {
         let faults = Faults { slow_ppm: 1_000_000, slow_micros: 900_000, ..Faults::default() };
         node.disk_mut().expect("it has a disk").set_faults(faults);
         // The group of `a` is the secondary, so its lock lasts for three writes to the disk.
-        node.send(locker, &words("MSET a 1 b longer"));
+        node.send(locker, &[words("PINION ORDER RELAXED"), words("MSET a 1 b longer")].concat());
         node.run_until(50, |_| false);
         node.send(writer, &words("INCR a"));
         assert!(!node.run_until(2_050, |node| !node.received(writer).is_empty()), "it has not waited");

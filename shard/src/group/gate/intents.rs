@@ -142,6 +142,11 @@ impl Gate {
         intents.map(|intent| (intent.since, &intent.keys))
     }
 
+    /// When the oldest intent on these keys began that still awaits its resolve.
+    pub(super) fn oldest_intent_on(&self, keys: &KeySet) -> Option<Mono> {
+        self.intents.iter().filter(|intent| intent.holds_back(keys, None)).map(|intent| intent.since).min()
+    }
+
     /// Notes the timestamp of a record that is being proposed.
     pub(in crate::group) fn note_stamp(&mut self, batch: BatchNumber, at: Timestamp, since: Mono) {
         if let Some(intent) = self.intents.iter_mut().rfind(|intent| intent.intend == batch) {

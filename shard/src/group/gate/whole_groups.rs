@@ -1,7 +1,8 @@
 //! Lets a request for all keys of the group wait for a long job without holding back other requests.
 //!
 //! In the queue of claims, such a request would stop every later one. So it leaves the queue when it meets
-//! an old lock, and waits *aside* until the claims that were ahead of it have ended. Then it tries again.
+//! an old lock or intent, and waits *aside* until the old intents and the claims that were ahead of it have ended. Then it
+//! tries again.
 //!
 //! | request | how it steps aside | after 2 rounds |
 //! |---|---|---|
@@ -88,7 +89,7 @@ impl Group {
             {
                 let ahead = earlier.iter().filter(|other| other.conflicts(claim));
                 let starts = ahead.map(|other| other.owner.map_or(request.since, |_| other.locked_at));
-                if self.is_old(starts.min(), now) {
+                if self.is_old(starts.chain(self.gate.oldest_intent_on(&claim.keys)).min(), now) {
                     claim.send_back(request.to, Vec::new(), out);
                     return true;
                 }
@@ -99,8 +100,10 @@ impl Group {
                 // An earlier request of its connection could return to its core, and then run after it.
                 let is_first = !earlier.iter().any(|other| other.is_held_from(origin));
                 let locks = earlier.iter().filter(|lock| lock.conflicts(claim) && !lock.admits_read(time_ms));
-                if is_first && self.is_old(locks.map(|lock| lock.locked_at).min(), now) {
+                let starts = locks.map(|lock| lock.locked_at).chain(self.gate.oldest_intent_on(&claim.keys));
+                if is_first && self.is_old(starts.min(), now) {
                     let keys = std::mem::take(&mut claim.keys);
+                    claim.order = None;
                     claim.stage = Stage::Aside(Aside { keys, since, waiter: Waiter::Walk(origin) });
                 }
             }
@@ -133,7 +136,9 @@ impl Group {
             let counts = other.owner.is_some() || matches!(aside.waiter, Waiter::Session(_));
             !is_read_only && counts && other.keys.overlaps(&aside.keys)
         };
-        if !self.gate.is_restored || earlier.iter().any(is_ahead) {
+        let is_old = |since: Mono| since.plus_millis(OLD_LOCK_MS) <= moment.mono;
+        let has_old_intent = self.gate.oldest_intent_on(&aside.keys).is_some_and(is_old);
+        if !self.gate.is_restored || has_old_intent || earlier.iter().any(is_ahead) {
             if earlier.iter().any(|other| matches!(other.stage, Stage::Granted { .. })) {
                 aside.since = moment.mono;
             }

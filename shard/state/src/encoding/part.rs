@@ -175,7 +175,7 @@ impl<'a> From<Option<&'a [u8]>> for Part<'a> {
 }
 
 /// Appends a reply that is complete in itself.
-pub(crate) fn put_reply(reply: Reply<'_>, out: &mut Vec<u8>) {
+pub fn put_reply(reply: Reply<'_>, out: &mut Vec<u8>) {
     let part = match reply {
         Reply::Ok => Part::Ok,
         Reply::Nil => Part::Nil,

@@ -6,6 +6,8 @@
 
 mod history;
 
+use std::ops::Range;
+
 use pinion_protocol::resp::reply::Value;
 
 use self::history::{ListOperation, Order, Transaction};
@@ -48,7 +50,7 @@ pub(super) enum Mix {
     Any,
     /// Single commands.
     Plain,
-    /// Single commands on one key, of one kind.
+    /// Commands of one kind that need no locks.
     Appends,
     Reads,
     Creations,
@@ -98,9 +100,10 @@ impl Append {
         self.active[position] = key;
     }
 
-    /// Draws one of the first `among` active keys.
-    fn draw_key(&mut self, rng: &mut fastrand::Rng, among: usize) -> usize {
-        let position = if self.hot < among && rng.u8(..4) == 0 { self.hot } else { rng.usize(..among) };
+    /// Draws one of these active keys.
+    fn draw_key(&mut self, rng: &mut fastrand::Rng, among: Range<usize>) -> usize {
+        let position =
+            if among.contains(&self.hot) && rng.u8(..4) == 0 { self.hot } else { rng.usize(among) };
         if self.keys[self.active[position]].uses == USES_MAX {
             self.replace_key(position, true);
         }
@@ -109,7 +112,7 @@ impl Append {
     }
 
     fn draw_step(&mut self, rng: &mut fastrand::Rng, appends: bool) -> ListOperation {
-        let key = self.draw_key(rng, ACTIVE_KEYS);
+        let key = self.draw_key(rng, 0..ACTIVE_KEYS);
         if appends && self.keys[key].takes_appends { self.append_to(key) } else { ListOperation::read(key) }
     }
 
@@ -140,7 +143,7 @@ impl Append {
 
     /// Begins a random operation.
     pub fn draw_call(&mut self, rng: &mut fastrand::Rng, mix: Mix, now: u64) -> Call {
-        let count = if mix == Mix::Creations { 1 } else { rng.usize(2..=4) };
+        let count = rng.usize(if mix == Mix::Creations { 1..=2 } else { 2..=4 });
         let kinds = match mix {
             Mix::Any => 0..32,
             Mix::Plain => 0..14,
@@ -150,11 +153,16 @@ impl Append {
         };
         let block = if rng.u8(..4) == 0 { Form::Script } else { Form::Multi };
         let (form, steps) = match rng.u8(kinds) {
+            0 if mix == Mix::Appends => {
+                let key = self.draw_key(rng, STRINGS..ACTIVE_KEYS);
+                (Form::Multi, (0..count).map(|_| self.append_to(key)).collect())
+            }
             0..6 => (Form::Plain, vec![self.draw_step(rng, true)]),
             6..10 => (Form::Plain, vec![self.draw_step(rng, false)]),
-            10..13 => {
-                (Form::Mget, (0..count).map(|_| ListOperation::read(self.draw_key(rng, STRINGS))).collect())
-            }
+            10..13 => (
+                Form::Mget,
+                (0..count).map(|_| ListOperation::read(self.draw_key(rng, 0..STRINGS))).collect(),
+            ),
             13 => {
                 let first = rng.usize(..STRINGS);
                 let create = |offset| {

@@ -1,7 +1,8 @@
 //! Collects the writes of a connection into a window, and the windows of a turn into a round.
 //!
 //! A window takes effect whole or not at all, and its connection sends nothing else until it is answered. One that
-//! stays within a group needs no round, so it becomes part of a plain batch.
+//! stays within a group needs no round, so it becomes part of a plain batch. The exception is a window with the shares of
+//! a divided command. Its intents keep readers from seeing only some of them.
 
 use pinion_io::Mono;
 use pinion_metrics::stages::Stage;
@@ -11,7 +12,7 @@ use pinion_state::operation::transaction::Intend;
 use pinion_state::operation::{Encode, Program};
 use pinion_state::transaction::round::{self, Windows, pack_groups};
 use pinion_state::transaction::{Link, RECORD_KEYSPACE};
-use pinion_state::{BatchBuf, BatchBuilder, Command, Expire, Keyspace, SetWhen};
+use pinion_state::{BatchBuf, BatchBuilder, Keyspace};
 use pinion_wal::GroupId;
 
 use super::deciding::{Phase, Voting};
@@ -36,8 +37,10 @@ pub struct WindowWrite<'a, W> {
     pub program: &'a Program<'a>,
     /// The positions of its keys.
     pub positions: &'a [u64],
-    /// Whether it may cause events or invalidations. Its reply must not precede them.
-    pub is_observed: bool,
+    /// Whether its reply must wait for its execution. Otherwise the reply is `OK`.
+    pub has_result: bool,
+    /// Whether it is one share of a divided command.
+    pub is_share: bool,
     pub recipient: W,
 }
 
@@ -56,6 +59,7 @@ pub(super) struct Window<W> {
     operations: Vec<u8>,
     positions: Vec<u64>,
     has_results: bool,
+    has_shares: bool,
 }
 
 impl<W> Default for Window<W> {
@@ -66,6 +70,7 @@ impl<W> Default for Window<W> {
             operations: Vec::new(),
             positions: Vec::new(),
             has_results: false,
+            has_shares: false,
         }
     }
 }
@@ -155,16 +160,8 @@ impl<C: Collector> Context<'_, C> {
             Program::Operation(operation) => window.operations.extend_from_slice(operation.bytes()),
             Program::Read(_) | Program::Reap(_) => unreachable!("a window has only the writes of clients"),
         }
-        window.has_results |= write.is_observed
-            || !matches!(
-                write.program,
-                Program::Command(Command::Set {
-                    when: SetWhen::Always,
-                    expire: Expire::Clear,
-                    get: false,
-                    ..
-                })
-            );
+        window.has_results |= write.has_result;
+        window.has_shares |= write.is_share;
         window.positions.extend_from_slice(write.positions);
         let (end, positions_end) = (window.operations.len(), window.positions.len());
         window.commands.push(Staged { place: write.place, end, positions_end, recipient: write.recipient });
@@ -177,7 +174,7 @@ impl<C: Collector> Context<'_, C> {
         let Some((_, keyspace)) = self.rounds().window.owner else { return };
         let mut window = std::mem::take(&mut self.rounds().window);
         let first = window.commands[0].place;
-        if window.commands.iter().all(|command| command.place == first) {
+        if !window.has_shares && window.commands.iter().all(|command| command.place == first) {
             let target = self.cluster.routes.target_at(first);
             let (destination, state) = (self.destination_of(target.0), &mut *self.state);
             let commands = window.iter().map(|(_, operation, _, recipient)| (operation, recipient));
@@ -197,7 +194,7 @@ impl<C: Collector> Context<'_, C> {
         window.commands.clear();
         window.operations.clear();
         window.positions.clear();
-        self.rounds().window = Window { owner: None, has_results: false, ..window };
+        self.rounds().window = Window { owner: None, has_results: false, has_shares: false, ..window };
     }
 
     fn add_to_round(&mut self, window: &Window<C::Recipient>, keyspace: Keyspace) {

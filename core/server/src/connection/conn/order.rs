@@ -72,6 +72,8 @@ pub struct Order {
     choppiness: u8,
     /// Whether a command has failed since the last window began.
     pub has_failed_window: bool,
+    /// Whether the last window has a divided command.
+    pub has_divided: bool,
     pub failed: Failed,
     /// Whether that failure has ended a whole `request-timeout` without a reply. The later reads are then refused too.
     pub has_timed_out: bool,

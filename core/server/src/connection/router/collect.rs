@@ -29,8 +29,10 @@ impl Collector for ReplyRouter {
     }
 
     fn return_command(&mut self, flight: u32, index: u32, keyspace: Keyspace, operation: Operation<'_>) {
-        let waiter = self.flights.answer(flight, index);
-        self.keep_step(waiter, flight, keyspace, operation);
+        match self.flights.answer(flight, index) {
+            Waiter::Share { whole, .. } => self.return_share(whole, flight, keyspace),
+            waiter => self.keep_step(waiter, flight, keyspace, operation.into()),
+        }
     }
 
     fn note_changed(&mut self, changed: message::Changed) {

@@ -7,13 +7,13 @@
 //!
 //! The writes of a window that its round has not executed come back too. They run *stepwise*, each after the reply to the
 //! one before. As jobs they would take locks, and those would make later rounds drop their windows in turn.
-//! Only a long window runs as jobs, because each step costs a sync.
+//! A window runs as jobs only if it is long, because each step costs a sync, or if it has a divided command.
 
 use std::collections::BTreeMap;
 
 use pinion_io::{Mono, planted};
 use pinion_runtime::ConnId;
-use pinion_state::operation::{Operation, OperationBuf};
+use pinion_state::operation::OperationBuf;
 use pinion_state::{Displaced, Keyspace, Reply, ReplyError};
 
 use super::{ReplyRouter, SequenceNumber, Step, Waiter};
@@ -51,13 +51,8 @@ impl ReplyRouter {
     /// Takes a request that came back. Only those of clients run again here: all other senders have kept theirs.
     #[cold]
     pub(super) fn displace(&mut self, waiter: Waiter, flight: u32, request: Displaced<'_>) {
-        let (conn, place) = match waiter {
-            Waiter::Conn { conn, place, .. } => (conn, place),
-            Waiter::Part { gathering, .. } => {
-                let gathering = self.gatherings.get_mut(gathering);
-                (gathering.conn, gathering.place)
-            }
-            _ => return self.finish(waiter, flight, Reply::Error(Displaced::REFUSAL)),
+        let Some((conn, place)) = self.place_of(waiter) else {
+            return self.finish(waiter, flight, Reply::Error(Displaced::REFUSAL));
         };
         let (keyspace, operation) = (request.keyspace, request.operation.into());
         let rerun = if self.conns.get(conn).is_some_and(|it| it.order.run == Run::Window) {
@@ -68,20 +63,29 @@ impl ReplyRouter {
         self.keep_displaced(conn, Entry { place, flight, rerun, not_before: Some(Mono(0)) });
     }
 
+    fn place_of(&mut self, waiter: Waiter) -> Option<(ConnId, SequenceNumber)> {
+        match waiter {
+            Waiter::Conn { conn, place, .. } => Some((conn, place)),
+            Waiter::Part { gathering, .. } => {
+                let gathering = self.gatherings.get_mut(gathering);
+                Some((gathering.conn, gathering.place))
+            }
+            _ => None,
+        }
+    }
+
     /// Takes a write of a window that was dropped or refused.
     pub(super) fn keep_step(
         &mut self,
         waiter: Waiter,
         flight: u32,
         keyspace: Keyspace,
-        operation: Operation<'_>,
+        operation: OperationBuf,
     ) {
-        let Waiter::Conn { conn, place, .. } = waiter else {
-            unreachable!("a window has the commands of a connection")
-        };
-        let is_job = self.conns.get(conn).is_some_and(|it| it.ring.len() > STEPS_MAX);
+        let (conn, place) = self.place_of(waiter).expect("a window has the commands of a connection");
+        let is_job = self.conns.get(conn).is_some_and(|it| it.ring.len() > STEPS_MAX || it.order.has_divided);
         self.counters.stepwise_writes += u64::from(!is_job);
-        let rerun = Rerun::Write { waiter, keyspace, operation: operation.into(), is_job };
+        let rerun = Rerun::Write { waiter, keyspace, operation, is_job };
         self.keep_displaced(conn, Entry { place, flight, rerun, not_before: Some(Mono(0)) });
     }
 
@@ -124,7 +128,10 @@ impl ReplyRouter {
                 self.conns.get(conn).is_some_and(|it| !it.ring.is_abandoned() && !it.order.has_failed_window);
             for Entry { place, flight, rerun, .. } in entries.drain(..count) {
                 match rerun {
-                    Rerun::Write { .. } if !may_step && !planted::is("failed-write-ignored") => {
+                    Rerun::Write { waiter, .. } if !may_step && !planted::is("failed-write-ignored") => {
+                        if let Waiter::Part { gathering, .. } = waiter {
+                            self.gatherings.remove(gathering);
+                        }
                         self.fill_counted(conn, place, flight, |encoder| {
                             encoder.error(EARLIER_COMMAND_FAILED.as_bytes())
                         });

@@ -162,6 +162,7 @@ impl ReplyRouter {
         match waiter {
             Waiter::Conn { conn, .. } => Some(conn),
             Waiter::Part { gathering, .. } => Some(self.gatherings.get_mut(gathering).conn),
+            Waiter::Share { whole, .. } => Some(self.divided[whole as usize].conn),
             _ => None,
         }
     }

@@ -69,6 +69,13 @@ impl Operation<'_> {
     }
 }
 
+impl<'a> Operation<'a> {
+    /// The steps of an [`Exec`].
+    pub fn steps(self) -> Option<impl Iterator<Item = (Keyspace, Operation<'a>)>> {
+        self.is_block().then(|| Exec::of_checked(self.split().1).each_step())
+    }
+}
+
 /// The string or keyspace command that an operation wraps.
 fn string_command(operation: Operation<'_>) -> Option<Program<'_>> {
     match operation.split() {
