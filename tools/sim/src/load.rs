@@ -31,7 +31,7 @@ const RUSH_MICROS: u64 = 5_000;
 /// A burst is interrupted within this many steps of the simulation.
 const INTERRUPTION_STEPS_MAX: u8 = 10;
 /// A link that stalls for this many milliseconds lets the recovery of a round race with its origin.
-const STALL_MS: Range<u64> = 400..1_000;
+const STALL_MS: Range<u64> = 600..1_000;
 
 /// The workload that a cluster seed runs beside its registers and counters.
 #[must_use]
@@ -72,6 +72,8 @@ pub(super) struct Load {
     interruption: Option<u8>,
     /// Whether an operation is to begin at once.
     has_sequel: bool,
+    /// The node of the last operation that has begun.
+    newest_node: Option<usize>,
 }
 
 impl Load {
@@ -86,6 +88,7 @@ impl Load {
             pause: 0.0,
             interruption: None,
             has_sequel: false,
+            newest_node: None,
         }
     }
 
@@ -149,6 +152,7 @@ impl Load {
         let idle: Vec<usize> = (0..self.clients.len()).filter(|&at| self.clients[at].is_idle()).collect();
         if let Some(at) = self.rng.choice(idle) {
             let call = self.workload.begin(patient.cluster.now().0);
+            self.newest_node = Some(self.clients[at].line.node);
             self.send(patient, at, call, report);
         }
     }
@@ -163,7 +167,11 @@ impl Load {
                 busy.into_iter().for_each(|at| patient.cluster.vanish(self.clients.swap_remove(at).line));
             }
             15..21 if self.kind == Kind::Pipelines => {
-                let [from, to] = [(); 2].map(|()| self.rng.usize(..patient.cluster.count()));
+                // The link carries requests of the newest pipeline, or else their replies.
+                let Some(origin) = self.newest_node else { return };
+                let count = patient.cluster.count();
+                let other = (origin + self.rng.usize(1..count.max(2))) % count;
+                let (from, to) = if self.rng.u8(..3) > 0 { (origin, other) } else { (other, origin) };
                 patient.cluster.cut(from, to, self.rng.u64(STALL_MS));
             }
             _ => {}
