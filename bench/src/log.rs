@@ -110,7 +110,8 @@ impl Machine for Appender {
             self.made_before = self.wal.metrics().segments_created;
             elapsed = 0;
         }
-        if self.warm && elapsed >= self.end_after_nanos || stop {
+        // One sync can outlast a short measurement.
+        if self.warm && elapsed >= self.end_after_nanos && self.entries > 0 || stop {
             self.report(elapsed);
             return outbox.finish(Exit::Stopped);
         }

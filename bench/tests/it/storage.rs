@@ -1,4 +1,4 @@
-//! Work on a tree without a server.
+//! Work on a tree or a log without a server.
 
 use super::{figure, figures};
 
@@ -27,5 +27,15 @@ fn every_workload_runs_on_a_tree_for_each_number_of_rows() {
     }
     let svg = std::fs::read_to_string(&picture).expect("it was drawn");
     assert_eq!(svg.matches("<circle").count(), 30);
+    let _ = std::fs::remove_dir_all(&dir);
+}
+
+#[test]
+fn a_measurement_of_the_log_lasts_until_an_entry_is_stable() {
+    let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("short-log");
+    let _ = std::fs::remove_dir_all(&dir);
+    let cpu = affinity::get_thread_affinity().expect("it can be read")[0];
+    let text = figures(&format!("log --dir {} --cpu {cpu} --keep-all --seconds 0.000001", dir.display()));
+    assert!(figure(&text, "ops") >= 1.0, "{text}");
     let _ = std::fs::remove_dir_all(&dir);
 }
