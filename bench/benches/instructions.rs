@@ -156,9 +156,7 @@ fn scaled(operation: Operation, cores: usize, groups: usize, pipeline: usize) {
     const REQUESTS_MIN: usize = 40_000;
     // The simulated disk is slow to fill large segments.
     let mut node = start(cores, groups, pinion_wal::Options { segment_bytes: 4 << 20, ..Default::default() });
-    let clients = Vec::from_iter(
-        (0..cores * ARRIVALS * CYCLE).map(|number| connect_relaxed(&mut node, number % cores)),
-    );
+    let clients = Vec::from_iter((0..cores * ARRIVALS * CYCLE).map(|number| node.connect(number % cores)));
     let per_round = cores * ARRIVALS * pipeline;
     let rounds = (REQUESTS_MIN / per_round).max(CYCLE);
     let mut run = |operation: Operation| {

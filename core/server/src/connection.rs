@@ -24,6 +24,7 @@ mod answer;
 mod blocking;
 pub mod clients;
 pub mod conn;
+mod cork;
 pub mod gathering;
 pub mod intake;
 mod keyspace;
@@ -42,6 +43,8 @@ mod timeouts;
 mod tracking;
 mod transaction;
 mod wait;
+
+use std::collections::VecDeque;
 
 use blocking::Blocked;
 use clients::Traffic;
@@ -70,6 +73,8 @@ pub struct Connections {
     /// The connection table, and the replies that each connection awaits.
     pub router: ReplyRouter,
     intake: Intake,
+    /// The connections whose output has been [held back](cork), and until when. Oldest first.
+    corked: VecDeque<(Mono, ConnId)>,
     timeouts: Timeouts,
     looks: pressure::Looks,
     blocked: Blocked,
@@ -106,6 +111,7 @@ impl Connections {
         Self {
             router,
             intake: Intake::new(budgets, value_bytes_max),
+            corked: VecDeque::new(),
             timeouts: Timeouts::default(),
             looks: pressure::Looks::new(budgets.pressure.clone()),
             blocked: Blocked::default(),
@@ -189,6 +195,7 @@ impl Connections {
         Mono::earliest([
             self.timeouts.next_look(),
             self.intake.stuck_at,
+            self.corked.front().map(|(until, _)| *until),
             self.next_halt_end(),
             self.parked.next_deadline(),
             self.next_look_for_pressure(),

@@ -10,6 +10,7 @@ mod bystanders;
 mod chains;
 mod clocks;
 mod copies;
+mod corks;
 mod disks;
 mod election_timeout;
 mod encryption;

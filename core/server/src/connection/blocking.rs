@@ -200,6 +200,8 @@ impl Connections {
             assert_eq!(connection.waits, None, "a client that waits has sent another command");
             connection.waits = Some(reason);
             self.router.counters.clients_blocked += 1;
+            // Its earlier replies may be corked.
+            self.router.list(conn);
         }
     }
 

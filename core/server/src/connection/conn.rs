@@ -140,6 +140,7 @@ pub struct Connection {
     pub ring: ReplyRing,
     /// To be sent at the end of the turn.
     pub out: Vec<u8>,
+    pub(super) cork: super::cork::Cork,
     /// Given to the host and not taken by the kernel.
     pub unsent_bytes: usize,
     /// Those that count against no limit until the client reads again.
@@ -184,7 +185,7 @@ pub struct Connection {
     pub listed: bool,
     /// The [lanes](lane) of all groups that it ever wrote to.
     pub lanes: u64,
-    /// Its unanswered reads, on a member of a cluster.
+    /// Its unanswered reads.
     pub(crate) reads: PendingReads,
     /// Set while it has validated reads.
     pub(crate) read_window: Option<Box<ReadWindow>>,
@@ -249,6 +250,7 @@ impl Connection {
             socket_waits: SocketWaits::default(),
             ring: ReplyRing::default(),
             out: Vec::new(),
+            cork: super::cork::Cork::Open,
             unsent_bytes: 0,
             excused_bytes: 0,
             watched: false,

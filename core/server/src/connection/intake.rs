@@ -5,6 +5,7 @@
 //! [per-turn budget](super::portion), and resumes in first-in, first-out order.
 
 use super::conn::WaitReason;
+use super::cork::Cork;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -131,7 +132,13 @@ pub fn receive(server: &mut impl Server, conn: ConnId, bytes: &[u8], ticks: u64)
     if connection.phase != Phase::Open {
         return;
     }
+    let is_idle = connection.ring.is_empty() && connection.input.is_empty() && connection.out.is_empty();
+    connection.cork = if is_idle { Cork::Allowed } else { Cork::Open };
     connection.window_bytes += bytes.len();
+    if !connection.out.is_empty() {
+        conns.router.list(conn);
+    }
+    let connection = conns.router.conns.get_mut(conn).expect("it was just there");
     let connection = if connection.window_bytes > conns.intake.window_bytes_max {
         conns.end_window(conn);
         conns.router.conns.get_mut(conn).expect("it was just there")

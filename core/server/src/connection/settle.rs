@@ -5,10 +5,12 @@ use pinion_runtime::{ConnId, Outbox};
 
 use super::Connections;
 use super::conn::Phase;
+use super::cork::Cork;
 
 impl Connections {
     /// Settles every connection to which something happened. Answers whether input waits that could be parsed at once.
     pub fn settle(&mut self, rules: &ClientRules, timeout_ms: u64, outbox: &mut Outbox) -> bool {
+        self.end_corks();
         let mut listed = std::mem::take(&mut self.router.listed);
         listed.drain(..).for_each(|conn| self.settle_one(conn, rules, timeout_ms, outbox));
         if self.router.listed.is_empty() {
@@ -45,7 +47,15 @@ impl Connections {
             withheld = Some(connection.out.pop());
         }
         let mut sent = false;
-        if !connection.out.is_empty() {
+        let was_allowed = connection.cork == Cork::Allowed;
+        if crowded || self.has_listeners || withheld.is_some() {
+            connection.cork = Cork::Open;
+        }
+        if !connection.out.is_empty() && connection.stays_corked(self.now.mono) {
+            if let (true, Cork::Until(until)) = (was_allowed, connection.cork) {
+                self.corked.push_back((until, conn));
+            }
+        } else if !connection.out.is_empty() {
             // An idle connection holds no buffer: ten thousand of them would take the memory of the others.
             let full = std::mem::take(&mut connection.out);
             if connection.unsent_bytes == 0 {

@@ -328,7 +328,8 @@ impl Core {
                     && self.has_room_in_run(conn, run, action, request)
             }
             None => {
-                self.connection_mut(conn).order.note_wait(run);
+                let later_bytes = self.connections.later_bytes();
+                self.connection_mut(conn).order.note_wait(run, later_bytes);
                 false
             }
         };

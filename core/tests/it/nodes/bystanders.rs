@@ -221,6 +221,9 @@ fn a_write_does_not_wait_for_a_long_pipeline_of_costly_commands() {
         let document = format!(r#"{{"n":0,"text":"{}"}}"#, "x".repeat(3 << 20));
         pipeline(&mut cluster, flooder, &format!("PINION ORDER {order}; JSON.SET {{a}}doc $ {document}"));
         send(&mut cluster, flooder, &["JSON.NUMINCRBY {a}doc $.n 1"; COMMANDS].join("; "));
+        // Further input makes each reply leave at once.
+        cluster.run_until(1, |_| false);
+        send(&mut cluster, flooder, "PING");
         let mut replies = Vec::new();
         let mut count_replies = |cluster: &mut Cluster| {
             replies.extend(cluster.take_received(flooder).expect("it runs"));

@@ -50,7 +50,7 @@ impl Scene {
 }
 
 /// Crashes a lone node after the disk operations of a job, from its request to the removal of what it leaves.
-/// A job has about 300 of them. `PINION_CRASH_STRIDE=1` tries all.
+/// A job has about 400 of them. `PINION_CRASH_STRIDE=1` tries all.
 fn crash_between_disk_operations(default: u64, groups: u32, request: &Request) {
     let mut options = options(default, 1, groups);
     options[0].shard.linger_ms = 0;
@@ -61,7 +61,7 @@ fn crash_between_disk_operations(default: u64, groups: u32, request: &Request) {
     scene.cluster.crash(0, Pattern::Everything);
     let image = scene.cluster.disk_mut(0).expect("the node is down").image().clone();
     let mut phases = std::collections::BTreeSet::new();
-    for point in (0..).step_by(pinion_testkit::seeds::size("PINION_CRASH_STRIDE", 9) as usize) {
+    for point in (0..).step_by(pinion_testkit::seeds::size("PINION_CRASH_STRIDE", 5) as usize) {
         *scene.cluster.disk_mut(0).expect("the node is down") =
             SimDisk::from_image(image.clone(), point as u64, Faults::default());
         scene.cluster.restart(0);

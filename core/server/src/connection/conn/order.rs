@@ -15,6 +15,8 @@ const QUIET_MS: u64 = 50;
 const QUIET_BYTES: usize = 4 << 10;
 /// A pipeline whose runs of reads and of writes have fewer commands on average goes on as jobs.
 const SHORT_RUN_COMMANDS: u8 = 4;
+/// It keeps waiting if its rest has at most this many bytes. The locks of jobs would delay other clients for longer.
+const CHOPPY_BYTES_MAX: usize = 2 << 10;
 
 /// Consecutive commands of one run may be outstanding together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -104,13 +106,14 @@ impl Order {
         self.has_waited || self.is_batching || self.has_timed_out || self.failed != Failed::None
     }
 
-    /// Notes that a command of `next` waits for the earlier ones. Jobs are faster than many short runs.
-    pub fn note_wait(&mut self, next: Run) {
+    /// Notes that a command of `next` waits for the earlier ones, with `later_bytes` of input behind it. Jobs are faster
+    /// than many short runs.
+    pub fn note_wait(&mut self, next: Run, later_bytes: usize) {
         self.has_waited = match (self.run, next) {
             (Run::Throttled, _) | (_, Run::Throttled) => false,
             (_, Run::Window | Run::Reads) => {
-                self.choppiness = (self.choppiness + SHORT_RUN_COMMANDS).min(6 * SHORT_RUN_COMMANDS);
-                self.choppiness >= 4 * SHORT_RUN_COMMANDS
+                self.choppiness = (self.choppiness + SHORT_RUN_COMMANDS).min(12 * SHORT_RUN_COMMANDS);
+                self.choppiness >= 8 * SHORT_RUN_COMMANDS && later_bytes > CHOPPY_BYTES_MAX
             }
             _ => true,
         };

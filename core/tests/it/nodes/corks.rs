@@ -1,0 +1,52 @@
+//! The replies to a pipeline leave together.
+
+use super::leadership::slow_disk;
+use super::local::wait;
+use super::prepared::{counted, two_cores};
+use super::transactions::Scene;
+use super::*;
+
+fn received(scene: &mut Scene, client: ClusterClient) -> String {
+    String::from_utf8(scene.cluster.take_received(client).expect("the node runs")).expect("it is text")
+}
+
+/// A node with a slow disk, and a client that has sent a pipeline 3 ms ago.
+fn after_sending(pipeline: &str) -> (Scene, ClusterClient) {
+    let mut scene = two_cores(470);
+    slow_disk(&mut scene.cluster, 0, 100);
+    let client = scene.cluster.connect(0, 0);
+    wait(&mut scene, 3);
+    let pipeline = scene.expand(pipeline);
+    scene.cluster.send(client, &pipeline.split(", ").flat_map(words).collect::<Vec<u8>>());
+    wait(&mut scene, 3);
+    (scene, client)
+}
+
+#[test]
+fn a_reply_waits_briefly_for_the_rest_of_its_pipeline() {
+    let (mut scene, client) = after_sending("GET @0, GET @1, INCR @1");
+    assert_eq!(received(&mut scene, client), "");
+    wait(&mut scene, 12);
+    assert_eq!(received(&mut scene, client), "$-1\r\n$-1\r\n");
+}
+
+#[test]
+fn a_reply_does_not_wait_for_a_blocking_command_or_for_later_input() {
+    let (mut scene, client) = after_sending("GET @1, BLPOP @1 0");
+    assert_eq!(received(&mut scene, client), "$-1\r\n");
+
+    let (mut scene, client) = after_sending("GET @1, INCR @1");
+    scene.cluster.send(client, &words("PING"));
+    wait(&mut scene, 2);
+    assert_eq!(received(&mut scene, client), "$-1\r\n");
+}
+
+#[test]
+fn only_a_long_pipeline_of_alternating_reads_and_writes_takes_locks() {
+    for (pairs, takes_locks) in [(16, false), (200, true)] {
+        let mut scene = two_cores(471);
+        let replies = scene.ask(0, &vec!["INCR @1, GET @2"; pairs].join(", "));
+        assert!(replies.ends_with(&format!(":{pairs} $-1")), "{replies}");
+        assert_eq!(counted(&scene, |it| it.transactions) > 0, takes_locks, "{pairs}");
+    }
+}
