@@ -13,7 +13,7 @@
 //! | `answer` | reserves reply positions, and answers without a group |
 //! | `router` | turns typed replies into RESP, in order |
 //! | `gathering`, `report` | combine the replies of several groups or cores |
-//! | `settle`, `timeouts`, `pressure` | send output, apply backpressure, disconnect clients |
+//! | `settle`, `cork`, `timeouts`, `pressure` | send output, apply backpressure, disconnect clients |
 //! | `blocking`, `wait` | CLIENT PAUSE, WAIT and DEBUG SLEEP |
 //! | `transaction` | stores the commands that MULTI queues |
 //! | `clients`, `monitors` | CLIENT LIST lines and MONITOR |

@@ -64,19 +64,14 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "retry-failed-sync" => &[25],
         "report-before-stable" => &[18],
         "order-ignored" => &[8, 28],
-        "lock-passes-intent" | "intent-ignores-lock" | "intents-not-restored" | "round-outcome-not-kept" => {
-            &[21]
-        }
-        "own-stamp-is-final" | "question-bars-nothing" => &[99],
-        "write-passes-intent" => &[385],
-        "prepared-round-aborted" => &[125],
-        "lost-vote-means-aborted" => &[34],
+        "lock-passes-intent" | "intent-ignores-lock" | "lost-vote-means-aborted" => &[21],
+        "own-stamp-is-final" | "resolve-passes-lower-stamp" => &[99],
+        "question-bars-nothing" => &[1217],
+        "write-passes-intent" => &[151],
         "changed-read-accepted" => &[60],
-        "waiting-read-overtaken" => &[13],
         "replica-reads-before-apply" => &[72],
         "retry-applied-twice" => &[15],
         "left-over-timestamps-used" => &[3],
-        "prepared-locks-forgotten" => &[15],
         "late-prepare-accepted" => &[57],
         "cut-link-ignored" => &[16],
         "commit-in-another-term" => &[44],
@@ -84,7 +79,7 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "adopted-without-floor" => &[5],
         "logged-adoption-counts-as-copy" => &[23],
         "rerouted-wait-fails" => &[6],
-        "repair-begins-late" => &[22],
+        "repair-begins-late" => &[75],
         "time-resumes-at-ceiling" => &[3],
         _ => &[],
     };

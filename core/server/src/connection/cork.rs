@@ -1,6 +1,6 @@
 //! Holds back the first replies to a pipeline until the rest are there, so that one send takes all.
 //!
-//! Its commands may be answered in several turns, and a send costs more than a dozen reads. Redis also answers the
+//! Its commands may be answered in several turns, and each send costs both sides a system call. Redis also answers the
 //! commands of one receive together.
 //!
 //! | the replies leave at once if | reason |

@@ -58,6 +58,7 @@ impl Order {
 pub(super) struct Intent {
     id: TransactionId,
     keys: KeySet,
+    signature: u64,
     bytes: usize,
     since: Mono,
     /// The batch of its `Intend`.
@@ -203,6 +204,7 @@ impl Group {
         self.track_writes();
         self.gate.intents.push(Intent {
             id: *intend.id,
+            signature: positions.signature(),
             keys: positions,
             bytes,
             since: now,
@@ -241,6 +243,7 @@ impl Group {
             let keys = KeySet::of_entry(batch.as_bytes());
             self.gate.intents.push(Intent {
                 id: *id,
+                signature: keys.signature(),
                 keys: if planted::is("intents-not-restored") { KeySet::Empty } else { keys },
                 bytes: record.batch.len(),
                 since: now,
@@ -269,8 +272,19 @@ impl Group {
 
     /// Lets the resolves pass that no request can precede any more. Returns whether there was one.
     pub(super) fn pass_resolves(&mut self, now: Mono) -> bool {
+        let intents = &self.gate.intents;
+        let mut held = Vec::from_iter((0..intents.len()).filter(|&at| intents[at].held_since().is_some()));
+        if held.is_empty() {
+            return false;
+        }
+        // A group can have several intents for each core of the cluster, and each resolve is compared with all.
+        let mut signatures = Vec::from_iter(
+            intents.iter().map(|intent| if intent.has_passed() { 0 } else { intent.signature }),
+        );
         let mut has_passed = false;
-        while let Some(at) = (0..self.gate.intents.len()).find(|&at| self.may_resolve(at)) {
+        while let Some(index) = held.iter().position(|&at| self.may_resolve(at, &signatures)) {
+            let at = held.remove(index);
+            signatures[at] = 0;
             let passed = Resolve::Passed(self.next_batch);
             if let Resolve::Held(batch, _) = std::mem::replace(&mut self.gate.intents[at].resolve, passed) {
                 self.enqueue(batch, now);
@@ -280,20 +294,23 @@ impl Group {
         has_passed
     }
 
-    fn may_resolve(&self, at: usize) -> bool {
-        let Intent { id, keys, order: order @ Order::Stamped(stamp), resolve: Resolve::Held(..), .. } =
-            &self.gate.intents[at]
+    fn may_resolve(&self, at: usize, signatures: &[u64]) -> bool {
+        let Intent {
+            id,
+            keys,
+            signature,
+            order: order @ Order::Stamped(stamp),
+            resolve: Resolve::Held(..),
+            ..
+        } = &self.gate.intents[at]
         else {
             return false;
         };
         let is_earlier =
             |claim: &Claim| claim.order.is_some_and(|it| it.may_precede(*stamp)) && claim.is_ordered_on(keys);
+        let mut near = signatures.iter().zip(&self.gate.intents).filter(|(other, _)| *other & signature != 0);
         planted::is("resolve-passes-lower-stamp")
-            || !(self
-                .gate
-                .intents
-                .iter()
-                .any(|other| other.id != *id && other.holds_back(keys, Some(*order)))
+            || !(near.any(|(_, other)| other.id != *id && other.holds_back(keys, Some(*order)))
                 || self.gate.claims.iter().any(is_earlier))
     }
 

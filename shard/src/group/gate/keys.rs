@@ -117,6 +117,17 @@ impl KeySet {
         }
     }
 
+    /// Sets whose signatures share no bit do not overlap.
+    pub fn signature(&self) -> u64 {
+        let bit = |position: &u64| 1 << (position % u64::from(u64::BITS));
+        match self {
+            Self::Empty => 0,
+            Self::One(position) => bit(position),
+            Self::Many(positions) => positions.iter().fold(0, |bits, position| bits | bit(position)),
+            Self::All => u64::MAX,
+        }
+    }
+
     pub fn overlaps(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Empty, _) | (_, Self::Empty) => false,
