@@ -34,7 +34,7 @@ use crate::routing::route::Routes;
 pub(super) const IDENTITY_MARGIN_MS: u64 = 600_000;
 /// The bounds on the pause before a retry. Between them it is an eighth of the request's age.
 const PAUSE_MS: (u64, u64) = (2, 100);
-/// New writes are refused once the kept bytes exceed twice their budget by the largest request.
+/// A member refuses new writes once the kept bytes exceed twice their budget by the largest request.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// The blocking requests of one group whose replies wait to be acknowledged.
 const RECEIVED_MAX: usize = 256;
@@ -219,13 +219,15 @@ impl<W: Recipient> Retries<W> {
     /// Whether a connection should have only one request outstanding.
     #[must_use]
     pub const fn is_over_budget(&self) -> bool {
-        self.bytes > self.budget_bytes
+        self.bytes > if self.terms.may_fail_over { self.budget_bytes } else { self.budget_bytes / 2 }
     }
 
-    /// Whether new writes should be refused.
+    /// Whether new writes should be refused. A single node has no memory set aside for a failover.
     #[must_use]
     pub const fn is_full(&self) -> bool {
-        self.bytes > 2 * self.budget_bytes + REQUEST_BYTES_MAX
+        self.bytes
+            > self.budget_bytes
+                + if self.terms.may_fail_over { self.budget_bytes + REQUEST_BYTES_MAX } else { 0 }
     }
 
     /// A new identity for the attempts of a blocking request.

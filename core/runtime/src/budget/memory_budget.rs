@@ -48,6 +48,8 @@ const NODES_PART_OF: u64 = 8;
 const PROGRAM_BYTES: u64 = 40 << 20;
 /// Each core adds this much for its own heaps, and for the buffers of its flushes and disk reads.
 const PROGRAM_BYTES_PER_CORE: u64 = 16 << 20;
+/// Cores keep copies of their writes for retries, up to the size of the proposals. A larger budget has room for them.
+const COPIES_BYTES: u64 = 32 << 20;
 
 /// What memory is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -117,12 +119,14 @@ impl MemoryBudget {
         self.with(Use::Nodes, NODES_PART_OF)
     }
 
-    /// Reserves memory for the program's code and heaps. If the unassigned rest is too small, it takes up to
+    /// Reserves memory for the program's code and heaps, and for the copies of writes. If the unassigned rest is too small, it takes up to
     /// two fifths of the cache, and then up to a quarter of the memtables. Call it last.
     #[must_use]
     pub fn with_program(mut self) -> Self {
-        let missing =
-            (PROGRAM_BYTES + self.cores * PROGRAM_BYTES_PER_CORE).saturating_sub(self.bytes(Use::Rest));
+        // A member keeps them in its memory for other nodes.
+        let copies = self.bytes(Use::Proposals).min(COPIES_BYTES).saturating_sub(self.bytes(Use::Nodes));
+        let missing = (PROGRAM_BYTES + self.cores * PROGRAM_BYTES_PER_CORE + copies)
+            .saturating_sub(self.bytes(Use::Rest));
         let of_cache = missing.min(self.bytes(Use::Cache) / 5 * 2);
         let of_memtables = (missing - of_cache).min(self.bytes(Use::Memtables) / 4);
         for (line, bytes) in &mut self.lines {
@@ -298,7 +302,8 @@ mod tests {
 
     #[test]
     fn a_small_budget_leaves_room_for_the_program() {
-        for (mib, cores, rest_mib) in [(128, 1, 34), (256, 1, 56), (512, 1, 56), (512, 2, 72), (1024, 1, 64)]
+        for (mib, cores, rest_mib) in
+            [(128, 1, 34), (256, 1, 71), (512, 1, 88), (512, 2, 104), (2048, 1, 128)]
         {
             let memory_budget = MemoryBudget::divide(mib << 20, cores).with_program();
             memory_budget.check(mib << 20);
