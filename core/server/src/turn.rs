@@ -185,7 +185,11 @@ impl Core {
         let seed = seed_of(&settings.run_id, core);
         let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes));
         let session = u128::from(seed) << 64 | u128::from(node.0);
-        let retries = Retries::new(session, budgets.proposals.reservation().bytes());
+        let kept_bytes = match neighbours {
+            Some(_) => budgets.proposals.reservation().bytes(),
+            None => budgets.proposals.fair_bytes() as usize,
+        };
+        let retries = Retries::new(session, kept_bytes);
         let router = ReplyRouter::new(core, cores, budgets, retries);
         let connections = Connections::new(core, router, budgets, value_bytes_max, settings.traffic.seen());
         let mut cluster = Cluster::new(

@@ -79,7 +79,7 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "adopted-without-floor" => &[5],
         "logged-adoption-counts-as-copy" => &[23],
         "rerouted-wait-fails" => &[6],
-        "repair-begins-late" => &[75],
+        "repair-begins-late" => &[6],
         "time-resumes-at-ceiling" => &[3],
         _ => &[],
     };

@@ -36,6 +36,8 @@ pub(super) const IDENTITY_MARGIN_MS: u64 = 600_000;
 const PAUSE_MS: (u64, u64) = (2, 100);
 /// A member refuses new writes once the kept bytes exceed twice their budget by the largest request.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
+/// A single node always takes a write up to this size. Over its budget, it keeps only one per connection.
+const SMALL_BYTES_MAX: usize = 16 << 10;
 /// The blocking requests of one group whose replies wait to be acknowledged.
 const RECEIVED_MAX: usize = 256;
 
@@ -222,12 +224,13 @@ impl<W: Recipient> Retries<W> {
         self.bytes > if self.terms.may_fail_over { self.budget_bytes } else { self.budget_bytes / 2 }
     }
 
-    /// Whether new writes should be refused. A single node has no memory set aside for a failover.
+    /// Whether a new write of so many bytes should be refused. A single node has no memory set aside for a failover.
     #[must_use]
-    pub const fn is_full(&self) -> bool {
-        self.bytes
-            > self.budget_bytes
-                + if self.terms.may_fail_over { self.budget_bytes + REQUEST_BYTES_MAX } else { 0 }
+    pub const fn refuses(&self, request_bytes: usize) -> bool {
+        match self.terms.may_fail_over {
+            true => self.bytes > 2 * self.budget_bytes + REQUEST_BYTES_MAX,
+            false => self.bytes > self.budget_bytes && request_bytes > SMALL_BYTES_MAX,
+        }
     }
 
     /// A new identity for the attempts of a blocking request.

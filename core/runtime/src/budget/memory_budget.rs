@@ -48,7 +48,8 @@ const NODES_PART_OF: u64 = 8;
 const PROGRAM_BYTES: u64 = 40 << 20;
 /// Each core adds this much for its own heaps, and for the buffers of its flushes and disk reads.
 const PROGRAM_BYTES_PER_CORE: u64 = 16 << 20;
-/// Cores keep copies of their writes for retries, up to the size of the proposals. A larger budget has room for them.
+/// Cores keep copies of their writes for retries, up to the size of the proposals. Beyond this much, they
+/// count toward the tolerance of a tenth of the memory.
 const COPIES_BYTES: u64 = 32 << 20;
 
 /// What memory is for.

@@ -6,8 +6,9 @@
 //! | the replies leave at once if | reason |
 //! |---|---|
 //! | more input has arrived meanwhile | callers that share the connection would delay each other without end |
+//! | it is the link of a gateway | its requests come from different clients |
 //! | the client blocks, or has reached a limit | it may have to read before the rest can follow |
-//! | the core has subscribers or tracking clients | a push must not be later than the reply to its cause |
+//! | a push follows them | it must not be later than the reply to its cause |
 //! | they have waited for [`HELD_MS_MAX`] | a later command may wait for a lock or a failover |
 
 use pinion_io::Mono;

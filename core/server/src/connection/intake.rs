@@ -133,7 +133,11 @@ pub fn receive(server: &mut impl Server, conn: ConnId, bytes: &[u8], ticks: u64)
         return;
     }
     let is_idle = connection.ring.is_empty() && connection.input.is_empty() && connection.out.is_empty();
-    connection.cork = if is_idle { Cork::Allowed } else { Cork::Open };
+    connection.cork =
+        if is_idle && !connection.session.peer.is_gateway() { Cork::Allowed } else { Cork::Open };
+    if is_idle {
+        connection.order.wait_count = 0;
+    }
     connection.window_bytes += bytes.len();
     if !connection.out.is_empty() {
         conns.router.list(conn);

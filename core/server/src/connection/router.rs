@@ -543,6 +543,7 @@ impl ReplyRouter {
                 &mut connection.out
             };
             out.extend_from_slice(bytes);
+            connection.cork = super::cork::Cork::Open;
             self.unsent_bytes += bytes.len();
             self.list(conn);
         }

@@ -48,7 +48,7 @@ impl Connections {
         }
         let mut sent = false;
         let was_allowed = connection.cork == Cork::Allowed;
-        if crowded || self.has_listeners || withheld.is_some() {
+        if crowded || withheld.is_some() {
             connection.cork = Cork::Open;
         }
         if !connection.out.is_empty() && connection.stays_corked(self.now.mono) {

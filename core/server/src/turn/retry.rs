@@ -51,6 +51,7 @@ impl Core {
         conn: ConnId,
         action: &Action<'_>,
     ) -> Choice<Option<CommandError<'static>>> {
+        let request_bytes = self.connections.request_bytes();
         let (router, access) = (&mut self.connections.router, access_of(action));
         let (retries, Some(connection)) = (&router.flights.retries, router.conns.get_mut(conn)) else {
             return Ok(None);
@@ -64,7 +65,7 @@ impl Core {
                 Err(WaitReason::EarlierReplies)
             }
             Access::Reads => Ok(None),
-            Access::Writes => Ok(retries.is_full().then_some(TOO_MUCH_KEPT)),
+            Access::Writes => Ok(retries.refuses(request_bytes).then_some(TOO_MUCH_KEPT)),
         }
     }
 }

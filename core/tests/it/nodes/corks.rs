@@ -11,6 +11,8 @@ fn received(scene: &mut Scene, client: ClusterClient) -> String {
 }
 
 /// A node with a slow disk, and a client that has sent a pipeline 3 ms ago.
+///
+/// Only key 0 is on the client's core. A first read of another key makes the client wait at a limit, which sends its reply.
 fn after_sending(pipeline: &str) -> (Scene, ClusterClient) {
     let mut scene = two_cores(470);
     slow_disk(&mut scene.cluster, 0, 100);
@@ -32,10 +34,10 @@ fn a_reply_waits_briefly_for_the_rest_of_its_pipeline() {
 
 #[test]
 fn a_reply_does_not_wait_for_a_blocking_command_or_for_later_input() {
-    let (mut scene, client) = after_sending("GET @1, BLPOP @1 0");
-    assert_eq!(received(&mut scene, client), "$-1\r\n");
+    let (mut scene, client) = after_sending("GET @0, GET @1, BLPOP @1 0");
+    assert_eq!(received(&mut scene, client), "$-1\r\n$-1\r\n");
 
-    let (mut scene, client) = after_sending("GET @1, INCR @1");
+    let (mut scene, client) = after_sending("GET @0, INCR @1");
     scene.cluster.send(client, &words("PING"));
     wait(&mut scene, 2);
     assert_eq!(received(&mut scene, client), "$-1\r\n");
@@ -43,10 +45,30 @@ fn a_reply_does_not_wait_for_a_blocking_command_or_for_later_input() {
 
 #[test]
 fn only_a_long_pipeline_of_alternating_reads_and_writes_takes_locks() {
-    for (pairs, takes_locks) in [(16, false), (200, true)] {
+    for (pairs, takes_locks) in [(8, false), (32, true), (200, true)] {
         let mut scene = two_cores(471);
         let replies = scene.ask(0, &vec!["INCR @1, GET @2"; pairs].join(", "));
         assert!(replies.ends_with(&format!(":{pairs} $-1")), "{replies}");
         assert_eq!(counted(&scene, |it| it.transactions) > 0, takes_locks, "{pairs}");
     }
+}
+
+#[test]
+fn only_its_own_push_makes_a_reply_leave_early() {
+    let (mut scene, subscriber) = after_sending("HELLO 3, SUBSCRIBE news");
+    let [other, publisher] = [(); 2].map(|()| scene.cluster.connect(0, 0));
+    let pipeline = [words(&scene.expand("GET @0")), words(&scene.expand("INCR @2"))].concat();
+    [subscriber, other].into_iter().for_each(|it| scene.cluster.send(it, &pipeline));
+    let sent_at = scene.cluster.now();
+    // This read makes the message follow the replies to the GETs.
+    let message = [words(&scene.expand("GET @1")), words("PUBLISH news hello")];
+    scene.cluster.send(publisher, &message.concat());
+    let mut has_waited = |client, end: &[u8]| {
+        assert!(
+            scene.cluster.run_until(50, |it| it.take_received(client).is_some_and(|it| it.ends_with(end)))
+        );
+        scene.cluster.now() >= sent_at.plus_millis(10)
+    };
+    assert!(!has_waited(subscriber, b"hello\r\n"));
+    assert!(has_waited(other, b"$-1\r\n"));
 }

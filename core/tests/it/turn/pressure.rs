@@ -275,6 +275,19 @@ fn a_single_node_retries_refused_writes_until_the_timeout() {
     assert_eq!(writes_refused_in_overload(10_000), 0);
 }
 
+/// O11
+#[test]
+fn a_small_write_is_served_beside_one_that_exceeds_the_budget() {
+    let mut host = plain_node(seed(24), 2, 1, World::default(), |settings| {
+        settings.budgets.proposals = Budget::shared(1 << 20, 2).with_overdraft();
+    });
+    let [large, small] = [(); 2].map(|()| host.connect(1));
+    slow_down_disk(&mut host, 100);
+    host.send(large, &request(&[b"SET", b"k", &vec![b'v'; 2 << 20]]));
+    assert!(host.run_until(MILLIS, |host| host.machines().any(|core| core.counters().retry_bytes > 0)));
+    expect(&mut host, small, &words("SET other v"), "+OK\r\n");
+}
+
 fn writes_refused_in_overload(timeout_ms: u64) -> usize {
     let mut host = plain_node(seed(13), 1, 1, World::default(), |settings| {
         settings.live = Published::new(Live { request_timeout_ms: timeout_ms, ..Live::default() });

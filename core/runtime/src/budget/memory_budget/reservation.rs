@@ -80,7 +80,7 @@ impl Budget {
     }
 
     /// The bytes of each core when all want as many as they can get.
-    pub(crate) const fn fair_bytes(&self) -> u64 {
+    pub const fn fair_bytes(&self) -> u64 {
         self.floor_bytes + self.fair_chunks * self.chunk_bytes
     }
 

@@ -15,7 +15,8 @@ const QUIET_MS: u64 = 50;
 const QUIET_BYTES: usize = 4 << 10;
 /// A pipeline whose runs of reads and of writes have fewer commands on average goes on as jobs.
 const SHORT_RUN_COMMANDS: u8 = 4;
-/// It keeps waiting if its rest has at most this many bytes. The locks of jobs would delay other clients for longer.
+/// It first waits this often, unless its rest has more bytes. The locks of jobs delay other clients.
+const CHOPPY_WAITS_MAX: u8 = 16;
 const CHOPPY_BYTES_MAX: usize = 2 << 10;
 
 /// Consecutive commands of one run may be outstanding together.
@@ -72,6 +73,8 @@ pub struct Order {
     pub spread_writes: u8,
     /// It rises with each wait between a window and validated reads, and falls with each of their commands.
     choppiness: u8,
+    /// The number of those waits since the connection was last idle.
+    pub wait_count: u8,
     /// Whether a command has failed since the last window began.
     pub has_failed_window: bool,
     /// Whether the last window has a divided command.
@@ -113,7 +116,9 @@ impl Order {
             (Run::Throttled, _) | (_, Run::Throttled) => false,
             (_, Run::Window | Run::Reads) => {
                 self.choppiness = (self.choppiness + SHORT_RUN_COMMANDS).min(12 * SHORT_RUN_COMMANDS);
-                self.choppiness >= 8 * SHORT_RUN_COMMANDS && later_bytes > CHOPPY_BYTES_MAX
+                self.wait_count = self.wait_count.saturating_add(1);
+                self.choppiness >= 8 * SHORT_RUN_COMMANDS
+                    && (self.wait_count > CHOPPY_WAITS_MAX || later_bytes > CHOPPY_BYTES_MAX)
             }
             _ => true,
         };
