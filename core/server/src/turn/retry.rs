@@ -1,5 +1,6 @@
 //! Delays the commands that a retry would otherwise reorder or fail.
 
+use pinion_command::transaction::Transaction;
 use pinion_command::{Action, CommandError, TransactionAsk};
 use pinion_runtime::ConnId;
 
@@ -51,7 +52,9 @@ impl Core {
         conn: ConnId,
         action: &Action<'_>,
     ) -> Choice<Option<CommandError<'static>>> {
-        let request_bytes = self.connections.request_bytes();
+        // An EXEC writes its whole block.
+        let block_bytes = self.connections.transaction(conn).map_or(0, Transaction::held_bytes);
+        let request_bytes = self.connections.request_bytes() + block_bytes;
         let (router, access) = (&mut self.connections.router, access_of(action));
         let (retries, Some(connection)) = (&router.flights.retries, router.conns.get_mut(conn)) else {
             return Ok(None);

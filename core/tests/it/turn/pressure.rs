@@ -277,7 +277,7 @@ fn a_single_node_retries_refused_writes_until_the_timeout() {
 
 /// O11
 #[test]
-fn a_small_write_is_served_beside_one_that_exceeds_the_budget() {
+fn only_small_writes_are_served_beside_one_that_exceeds_the_budget() {
     let mut host = plain_node(seed(24), 2, 1, World::default(), |settings| {
         settings.budgets.proposals = Budget::shared(1 << 20, 2).with_overdraft();
     });
@@ -285,6 +285,10 @@ fn a_small_write_is_served_beside_one_that_exceeds_the_budget() {
     slow_down_disk(&mut host, 100);
     host.send(large, &request(&[b"SET", b"k", &vec![b'v'; 2 << 20]]));
     assert!(host.run_until(MILLIS, |host| host.machines().any(|core| core.counters().retry_bytes > 0)));
+    let (blocker, set) = (host.connect(1), request(&[b"SET", b"queued", &vec![b'v'; 100 << 10]]));
+    let refusal = "+OK\r\n+QUEUED\r\n-EXECABORT Transaction discarded because of: TRYAGAIN too many requests \
+        wait for their groups: try again later\r\n";
+    expect(&mut host, blocker, &[words("MULTI"), set, words("EXEC")].concat(), refusal);
     expect(&mut host, small, &words("SET other v"), "+OK\r\n");
 }
 
