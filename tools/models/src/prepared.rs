@@ -4,7 +4,7 @@
 //!
 //! A round logs a `Prepare` in each of its groups, which holds *intents* on its keys. The round takes effect at the
 //! highest of their stamps, when each group logs a `Resolve`. Beside the rounds run lone requests, validated reads,
-//! transactions with locks and a hand-over. The value of a key is the set of windows that have written it.
+//! transactions with locks and a hand-over.
 //!
 //! | rule | broken variants |
 //! |---|---|
@@ -46,12 +46,11 @@ use origin::{Message, Phase, REQUESTS, Request, Round};
 use stateright::Property;
 
 use crate::check::{Protocol, Search};
+use crate::history::{self, Access, Clients, KEYS_MAX, Status};
 use crate::set::Set;
 
 const GROUPS_MAX: usize = 3;
-const KEYS_MAX: usize = 4;
 const ROUNDS_MAX: usize = 2;
-const WINDOWS_MAX: usize = 4;
 
 /// The bounds of a check.
 #[derive(Default)]
@@ -81,13 +80,6 @@ struct Prepared {
 struct Window {
     access: Access,
     way: Way,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Access {
-    keys: Set,
-    /// The keys that are written. The others are only read.
-    writes: Set,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -135,7 +127,7 @@ enum Bug {
 struct State {
     groups: [Group; GROUPS_MAX],
     rounds: [Round; ROUNDS_MAX],
-    clients: [Client; WINDOWS_MAX],
+    clients: Clients,
     hand_over: HandOver,
 }
 
@@ -151,31 +143,6 @@ struct Group {
     log: Vec<Entry>,
     /// The leader's claims on keys: the intents, and then the others in the order of their arrival.
     claims: Vec<Claim>,
-}
-
-/// The client of one window, and what has really happened to that window.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Client {
-    status: Status,
-    /// The windows that were answered before this one was sent.
-    follows: Set,
-    /// The groups to which a validated read or a transaction has still to send its request.
-    unsent: Set,
-    /// The value of each key at the time when the window took effect there.
-    seen: [Option<Set>; KEYS_MAX],
-    /// Whether it has taken effect twice on one key.
-    is_repeated: bool,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-enum Status {
-    #[default]
-    Idle,
-    Sent,
-    Answered,
-    /// The origin was told that the window did not run, so it would send it again.
-    Refused,
-    Unknown,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Hash)]
@@ -206,34 +173,13 @@ enum Action {
     ChangeLeader { group: usize },
 }
 
-impl Access {
-    const fn or(self, other: Self) -> Self {
-        Self { keys: self.keys.or(other.keys), writes: self.writes.or(other.writes) }
-    }
-
-    const fn within(self, keys: Set) -> Self {
-        Self { keys: self.keys.and(keys), writes: self.writes.and(keys) }
-    }
-
-    const fn conflicts(self, other: Self) -> bool {
-        !self.writes.and(other.keys).or(other.writes.and(self.keys)).is_empty()
-    }
-}
-
 impl State {
-    fn answered(&self) -> Set {
-        Set::of(0..WINDOWS_MAX).filter(|window| self.clients[window].status == Status::Answered)
-    }
-
     fn send_window(&mut self, window: usize) {
-        (self.clients[window].follows, self.clients[window].status) = (self.answered(), Status::Sent);
+        history::send(&mut self.clients, window);
     }
 
-    /// A client gets one reply.
     fn reply(&mut self, window: usize, status: Status) {
-        if self.clients[window].status == Status::Sent {
-            self.clients[window].status = status;
-        }
+        self.clients[window].reply(status);
     }
 
     fn execute(&mut self, window: usize, group: usize, access: Access) {

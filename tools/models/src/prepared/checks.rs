@@ -3,10 +3,9 @@
 use stateright::Property;
 
 use super::gate::{Holder, Stage};
-use super::{
-    Access, Bug, HandOver, Phase, Prepared, Record, Request, State, Status, WINDOWS_MAX, Way, Window,
-};
+use super::{Access, Bug, HandOver, Phase, Prepared, Record, Request, State, Status, Way, Window};
 use crate::check::{CAN_FINISH, Hashed, Protocol, Search, assert_correct, assert_violates};
+use crate::history;
 use crate::set::Set;
 
 const ORDERED: &str = "one order";
@@ -40,21 +39,7 @@ impl Prepared {
     /// Whether one serial order explains all values, and agrees with real time.
     fn is_ordered(&self, state: &State) -> bool {
         let windows = Set::of(0..self.windows.len()).filter(|window| self.counts(state, window));
-        let mut earlier: [Set; WINDOWS_MAX] = state.clients.map(|client| client.follows);
-        for window in windows.iter() {
-            for (key, seen) in state.clients[window].seen.into_iter().enumerate() {
-                let Some(seen) = seen else { continue };
-                earlier[window] = earlier[window].or(seen);
-                for missed in self.writers(state, key).without(window).iter().filter(|it| !seen.has(*it)) {
-                    earlier[missed] = earlier[missed].with(window);
-                }
-            }
-        }
-        let mut left = windows;
-        while let Some(first) = left.iter().find(|window| earlier[*window].and(left).is_empty()) {
-            left = left.without(first);
-        }
-        left.is_empty()
+        history::is_ordered(&state.clients, windows, |key| self.writers(state, key))
     }
 
     /// In the end, the owners hold all writes of a window that counts.
@@ -128,10 +113,8 @@ if matches!((first.stage, second.stage), (Stage::Stamped(_) | Stage::Final(_), S
     ]
 }
 
-/// A window that reads and writes the keys with these letters. Key `a` is key 0.
 fn window(way: Way, reads: &str, writes: &str) -> Window {
-    let set = |letters: &str| Set::of(letters.bytes().map(|letter| usize::from(letter - b'a')));
-    Window { access: Access { keys: set(reads).or(set(writes)), writes: set(writes) }, way }
+    Window { access: Access::of(reads, writes), way }
 }
 
 /// The primary of each round is a different one of its groups, where possible.

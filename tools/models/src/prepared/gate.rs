@@ -56,7 +56,7 @@ impl Holder {
     const fn number(self) -> usize {
         match self {
             Self::Lone(window) | Self::Read(window) | Self::Lock(window) => window,
-            Self::Round(round) => super::WINDOWS_MAX + round,
+            Self::Round(round) => crate::history::WINDOWS_MAX + round,
             Self::Fence => unreachable!(),
         }
     }

@@ -7,7 +7,7 @@ use crate::set::Set;
 impl State {
     pub fn abort_locked(&mut self, window: usize) {
         self.groups.iter_mut().for_each(|group| group.release(Holder::Lock(window)));
-        self.clients[window] = super::Client { status: Status::Refused, ..Default::default() };
+        self.clients[window] = crate::history::Client { status: Status::Refused, ..Default::default() };
     }
 
     /// A group that does not exist has no record, and logs no `Prepare`.

@@ -1,0 +1,71 @@
+//! Applies and trims the log of one core.
+
+use super::{Bug, Ceiling, Core, Epochs, Record, State};
+use crate::set::Set;
+
+impl Core {
+    pub(super) fn append(&mut self, record: Record) {
+        self.log.push(Record { note: self.heard, ..record });
+    }
+
+    pub(super) fn is_held(&self, record: &Record) -> bool {
+        record.epoch.is_some_and(|epoch| epoch.number > self.heard)
+    }
+
+    pub(super) fn note(&self) -> u8 {
+        self.log.last().map_or(0, |record| record.note)
+    }
+
+    /// The windows that are not applied, among the first records.
+    pub(super) fn unapplied(&self, records: usize) -> Set {
+        let records = self.log[..records].iter().filter(|record| !record.is_applied);
+        Set::of(records.flat_map(|record| record.windows.iter().copied()))
+    }
+}
+
+impl Epochs {
+    /// The record that a core can apply.
+    pub(super) fn next_record(&self, state: &State, core: usize) -> Option<usize> {
+        let own @ Core { log, synced, .. } = &state.cores[core];
+        let is_free = |at: &usize| !own.is_held(&log[*at]) || self.has(Bug::AppliedBeforeRelease);
+        let mut unapplied = (0..*synced).filter(|at| !log[*at].is_applied);
+        if self.has(Bug::LaterRecordPasses) {
+            unapplied.find(is_free)
+        } else {
+            unapplied.next().filter(is_free)
+        }
+    }
+
+    pub(super) fn apply(&self, state: &mut State, core: usize, at: usize) {
+        let record = &mut state.cores[core].log[at];
+        record.is_applied = true;
+        if record.raises_ceiling {
+            state.ceiling = Ceiling::Raised;
+        }
+        for window in record.windows.clone() {
+            let part = self.part(window, core);
+            self.see(state, window, part.keys);
+            part.writes.iter().for_each(|key| state.values[key] = state.values[key].with(window));
+            if self.windows[window].1.keys.iter().all(|key| state.clients[window].seen[key].is_some()) {
+                self.answer(state, window);
+            }
+        }
+    }
+
+    /// Whether a log can drop its first record. Another one must keep the note.
+    pub(super) fn may_trim(&self, own: &Core) -> bool {
+        let Some(first) = own.log.first().filter(|record| record.is_applied) else { return false };
+        let needed = first.epoch.map_or(first.note, |epoch| epoch.number);
+        let is_kept = |record: &&Record| record.is_applied || self.has(Bug::TrimTrustsHeldNote);
+        own.log[1..own.synced].iter().filter(is_kept).any(|record| record.note >= needed)
+            || self.has(Bug::TrimLosesNote)
+    }
+
+    pub(super) fn trim(&self, state: &mut State, core: usize) {
+        state.cores[core].synced -= 1;
+        for window in state.cores[core].log.remove(0).windows {
+            let writes = self.part(window, core).writes;
+            writes.iter().for_each(|key| state.trimmed[key] = state.trimmed[key].with(window));
+        }
+    }
+}
