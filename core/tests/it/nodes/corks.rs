@@ -1,10 +1,14 @@
 //! The replies to a pipeline leave together.
 
+use pinion_gateway::store::{Range, RequestStep};
+use pinion_node::records::encode;
+
 use super::leadership::slow_disk;
 use super::local::wait;
 use super::prepared::{counted, two_cores};
 use super::transactions::Scene;
 use super::*;
+use crate::turn::request;
 
 fn received(scene: &mut Scene, client: ClusterClient) -> String {
     String::from_utf8(scene.cluster.take_received(client).expect("the node runs")).expect("it is text")
@@ -41,6 +45,27 @@ fn a_reply_does_not_wait_for_a_blocking_command_or_for_later_input() {
     scene.cluster.send(client, &words("PING"));
     wait(&mut scene, 2);
     assert_eq!(received(&mut scene, client), "$-1\r\n");
+}
+
+#[test]
+fn a_reply_to_a_gateway_does_not_wait_for_other_requests() {
+    let (mut scene, _) = after_sending("PING");
+    let link = scene.cluster.connect_gateway(0, 0).expect("the node runs");
+    wait(&mut scene, 3);
+    let [read, written] = ["@0", "@1"].map(|key| scene.expand(key).into_bytes());
+    let steps = [RequestStep::Read(Range::one(&read, b"")), RequestStep::put(&written, b"", b"new".to_vec())];
+    let command = |step| request(&[b"PINION", b"RECORDS", encode(&[step]).as_operation().bytes()]);
+    let [read, write] = steps.map(command);
+    // The first reply tells the server how long the replies of this link are.
+    scene.cluster.send(link, &read);
+    wait(&mut scene, 3);
+    let reply = received(&mut scene, link);
+    assert!(reply.starts_with("*1\r\n"), "{reply}");
+    scene.cluster.send(link, &[read, write].concat());
+    wait(&mut scene, 3);
+    assert_eq!(received(&mut scene, link), reply);
+    wait(&mut scene, 20);
+    assert_eq!(received(&mut scene, link), "", "the write was not slow");
 }
 
 #[test]

@@ -13,7 +13,11 @@ const GROUPS: u16 = 4;
 
 /// A standalone node with one core, the default sizes and no cache, and a client of it.
 fn one_core(seed: u64) -> (Cluster, ClusterClient) {
-    let mut options = NodeOptions::small(1, GROUPS.into(), seed);
+    with_cores(1, seed)
+}
+
+fn with_cores(cores: u16, seed: u64) -> (Cluster, ClusterClient) {
+    let mut options = NodeOptions::small(cores, GROUPS.into(), seed);
     (options.shard, options.rows) = Default::default();
     options.cache_bytes = 0;
     options.world.receive_bytes_max = 1 << 30;
@@ -135,19 +139,44 @@ fn mset_across_groups_joins_a_round() {
     assert_eq!(jobs_and_flushes(&cluster).0, jobs, "a command ran as a job");
 }
 
+/// Restarts a node on which the key `damaged` of group 3 cannot be read. The key `k` of groups 0 and 3 is `old`.
+fn with_damaged_row(cores: u16) -> (Cluster, ClusterClient, [String; 3]) {
+    let [first, damaged, beside] = [key_in(0, "k"), key_in(3, "damaged"), key_in(3, "k")];
+    let (mut cluster, client) = with_cores(cores, seed(731));
+    pipeline(&mut cluster, client, &format!("SET {damaged} old"));
+    pipeline(&mut cluster, client, "PINION FLUSH");
+    cluster.run_until(1_000, |_| false);
+    pipeline(&mut cluster, client, &format!("SET {first} old; SET {beside} old"));
+    let mut image = crash_all(&mut cluster);
+    image.flip(&path_with(&image, "tree-00000019/", ".table"), 20, 1);
+    let client = start_from(&mut cluster, &image);
+    (cluster, client, [first, damaged, beside])
+}
+
+/// The block is divided, so its first command executes before the second one halts the group.
+#[test]
+fn no_reader_sees_a_part_of_a_block_that_meets_a_damaged_row() {
+    let (mut cluster, mut client, [_, damaged, beside]) = with_damaged_row(2);
+    let block = format!("MULTI; SET {beside} new; INCR {damaged}; EXEC; PING");
+    let reply = pipeline(&mut cluster, client, &block).remove(3);
+    assert!(matches!(reply, Value::Error(_)), "{reply:?}");
+    let core = cluster.node(0).expect("it runs").machines().next().expect("it has a core");
+    assert_eq!(core.counted().rounds, 1, "the block was not divided");
+    for _ in 0..2 {
+        let found = pipeline(&mut cluster, client, &format!("GET {beside}"));
+        assert!(matches!(found[..], [Value::Error(_)]), "{found:?}");
+        let image = crash_all(&mut cluster);
+        client = start_from(&mut cluster, &image);
+    }
+}
+
 /// The event class `n` makes an MSET read its keys, as DEL does.
 #[test]
 fn a_write_across_groups_that_reads_a_damaged_row_changes_nothing() {
-    let [first, damaged, beside] = [key_in(0, "k"), key_in(3, "damaged"), key_in(3, "k")];
-    for write in [format!("DEL {first} {damaged}"), format!("MSET {first} new {damaged} new")] {
-        let (mut cluster, client) = one_core(seed(731));
-        pipeline(&mut cluster, client, &format!("SET {damaged} old"));
-        pipeline(&mut cluster, client, "PINION FLUSH");
-        cluster.run_until(1_000, |_| false);
-        pipeline(&mut cluster, client, &format!("SET {first} old; SET {beside} old"));
-        let mut image = crash_all(&mut cluster);
-        image.flip(&path_with(&image, "tree-00000019/", ".table"), 20, 1);
-        let client = start_from(&mut cluster, &image);
+    for (cores, is_del) in [(1, true), (1, false), (2, true), (2, false)] {
+        let (mut cluster, client, [first, damaged, beside]) = with_damaged_row(cores);
+        let write =
+            if is_del { format!("DEL {first} {damaged}") } else { format!("MSET {first} new {damaged} new") };
         let listener = cluster.connect(0, 0);
         pipeline(&mut cluster, listener, "CONFIG SET notify-keyspace-events En; PSUBSCRIBE *");
         let reply = pipeline(&mut cluster, client, &write);
