@@ -36,7 +36,7 @@ pub(super) const IDENTITY_MARGIN_MS: u64 = 600_000;
 const PAUSE_MS: (u64, u64) = (2, 100);
 /// A member refuses new writes once the kept bytes exceed twice their budget by the largest request.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
-/// A single node always takes a write up to this size. Over its budget, it keeps only one per connection.
+/// Over its budget, a single node still takes writes up to this size, until they alone use twice the budget.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 /// The blocking requests of one group whose replies wait to be acknowledged.
 const RECEIVED_MAX: usize = 256;
@@ -112,6 +112,8 @@ pub struct Retries<W> {
     /// When to acknowledge the replies of which group, in that order.
     acknowledgements: VecDeque<(Mono, GroupId)>,
     bytes: usize,
+    /// The part of them in batches of large writes.
+    large_bytes: usize,
     budget_bytes: usize,
 }
 
@@ -133,6 +135,7 @@ impl<W: Recipient> Retries<W> {
             received: BTreeMap::new(),
             acknowledgements: VecDeque::new(),
             bytes: 0,
+            large_bytes: 0,
             budget_bytes,
         }
     }
@@ -229,7 +232,8 @@ impl<W: Recipient> Retries<W> {
     pub const fn refuses(&self, request_bytes: usize) -> bool {
         match self.terms.may_fail_over {
             true => self.bytes > 2 * self.budget_bytes + REQUEST_BYTES_MAX,
-            false => self.bytes > self.budget_bytes && request_bytes > SMALL_BYTES_MAX,
+            false if request_bytes > SMALL_BYTES_MAX => self.bytes > self.budget_bytes,
+            false => (self.bytes - self.large_bytes) / 2 > self.budget_bytes,
         }
     }
 
@@ -259,6 +263,7 @@ impl<W: Recipient> Retries<W> {
         let batches = self.streams.iter().map(|(group, stream)| stream.check(self.stalled.contains(group)));
         let reads = self.by_flight.iter().map(|kept| kept.reads.bytes());
         assert_eq!(batches.chain(reads).sum::<usize>(), self.bytes, "kept bytes are counted wrongly");
+        assert_eq!(self.streams.values().map(Stream::large_bytes).sum::<usize>(), self.large_bytes);
         assert_eq!(self.withheld_reads.is_empty(), self.reads_due.is_none(), "a read is forgotten");
     }
 }

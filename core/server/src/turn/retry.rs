@@ -53,8 +53,13 @@ impl Core {
         action: &Action<'_>,
     ) -> Choice<Option<CommandError<'static>>> {
         // An EXEC writes its whole block.
-        let block_bytes = self.connections.transaction(conn).map_or(0, Transaction::held_bytes);
-        let request_bytes = self.connections.request_bytes() + block_bytes;
+        let block = self.connections.transaction(conn);
+        let request_bytes = self.connections.request_bytes() + block.map_or(0, Transaction::held_bytes);
+        let only_reads = match action {
+            Action::Transaction(TransactionAsk::Exec) => !block.is_some_and(Transaction::writes),
+            Action::Script(ask) => !ask.writes(),
+            _ => false,
+        };
         let (router, access) = (&mut self.connections.router, access_of(action));
         let (retries, Some(connection)) = (&router.flights.retries, router.conns.get_mut(conn)) else {
             return Ok(None);
@@ -68,7 +73,7 @@ impl Core {
                 Err(WaitReason::EarlierReplies)
             }
             Access::Reads => Ok(None),
-            Access::Writes => Ok(retries.refuses(request_bytes).then_some(TOO_MUCH_KEPT)),
+            Access::Writes => Ok((retries.refuses(request_bytes) && !only_reads).then_some(TOO_MUCH_KEPT)),
         }
     }
 }

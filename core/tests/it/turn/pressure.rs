@@ -275,16 +275,53 @@ fn a_single_node_retries_refused_writes_until_the_timeout() {
     assert_eq!(writes_refused_in_overload(10_000), 0);
 }
 
-/// O11
-#[test]
-fn only_small_writes_are_served_beside_one_that_exceeds_the_budget() {
+/// A node with a slow disk, whose core 1 may keep 512 KiB of writes and has one of 2 MiB in flight.
+fn beside_a_large_write() -> Node {
     let mut host = plain_node(seed(24), 2, 1, World::default(), |settings| {
         settings.budgets.proposals = Budget::shared(1 << 20, 2).with_overdraft();
     });
-    let [large, small] = [(); 2].map(|()| host.connect(1));
+    let large = host.connect(1);
     slow_down_disk(&mut host, 100);
     host.send(large, &request(&[b"SET", b"k", &vec![b'v'; 2 << 20]]));
     assert!(host.run_until(MILLIS, |host| host.machines().any(|core| core.counters().retry_bytes > 0)));
+    host
+}
+
+/// O1
+#[test]
+fn the_small_writes_of_many_clients_have_a_limit_too() {
+    let mut host = beside_a_large_write();
+    let clients = [(); 200].map(|()| host.connect(1));
+    for client in clients {
+        host.send(client, &request(&[b"SET", b"small", &[b'v'; 15_000]]));
+    }
+    host.run_until(20, |_| false);
+    let kept = host.machines().map(|core| core.counters().retry_bytes).max();
+    assert!(kept < Some(7 << 19), "{kept:?}");
+    assert!(host.run_until(MILLIS, |host| clients.iter().all(|&it| host.received(it).ends_with(b"\r\n"))));
+    let count = |reply: &[u8]| clients.iter().filter(|&&it| host.received(it).starts_with(reply)).count();
+    assert!(count(b"+OK") >= 60 && count(b"+OK") + count(b"-TRYAGAIN") == 200, "{}", count(b"+OK"));
+    host.machines().for_each(Core::check);
+}
+
+/// O11
+#[test]
+fn a_large_block_or_script_that_only_reads_is_served_beside_a_large_write() {
+    let block = [words("MULTI"), words("GET other").repeat(300), words("EXEC")].concat();
+    let replies = format!("+OK\r\n{}*300\r\n{}", "+QUEUED\r\n".repeat(300), "$-1\r\n".repeat(300));
+    let script = request(&[b"EVAL_RO", b"return #ARGV[1]", b"0", &[b'v'; 20_000]]);
+    for (commands, replies) in [(block, replies.as_str()), (script, ":20000\r\n")] {
+        let mut host = beside_a_large_write();
+        let client = host.connect(1);
+        expect(&mut host, client, &commands, replies);
+    }
+}
+
+/// O11
+#[test]
+fn only_small_writes_are_served_beside_one_that_exceeds_the_budget() {
+    let mut host = beside_a_large_write();
+    let small = host.connect(1);
     let (blocker, set) = (host.connect(1), request(&[b"SET", b"queued", &vec![b'v'; 100 << 10]]));
     let refusal = "+OK\r\n+QUEUED\r\n-EXECABORT Transaction discarded because of: TRYAGAIN too many requests \
         wait for their groups: try again later\r\n";

@@ -16,7 +16,7 @@ use pinion_state::limits::DOUBT_MS_MAX;
 use pinion_state::{BatchBuf, Identity, Reply, ReplyError, Role};
 use pinion_wal::GroupId;
 
-use super::{Recipient, Retries, Terms};
+use super::{Recipient, Retries, SMALL_BYTES_MAX, Terms};
 
 /// Whether a refusal of a batch comes from a fault that a retry is unlikely to outlast.
 const fn is_lasting(error: ReplyError) -> bool {
@@ -65,6 +65,12 @@ impl<W> KeptBatch<W> {
 
     fn len(&self) -> usize {
         self.bytes.as_ref().map_or(0, |bytes| bytes.as_bytes().len())
+    }
+
+    /// Its length if its writes are large on average, and otherwise 0. The factor covers their encoding.
+    fn large_len(&self) -> usize {
+        let count = self.bytes.as_ref().map_or(0, BatchBuf::count) as usize;
+        if self.len() > count * 2 * SMALL_BYTES_MAX { self.len() } else { 0 }
     }
 }
 
@@ -160,6 +166,10 @@ impl<W> Stream<W> {
         is_over.then_some(if is_late { ReplyError::TryAgain } else { oldest.error })
     }
 
+    pub fn large_bytes(&self) -> usize {
+        self.batches.iter().map(KeptBatch::large_len).sum()
+    }
+
     /// Asserts the invariants, and returns the kept bytes.
     pub fn check(&self, is_stalled: bool) -> usize {
         let in_flight = self.batches.iter().filter(|batch| batch.outstanding > 0).count();
@@ -198,6 +208,7 @@ impl<W: Recipient> Retries<W> {
         let at = stream.position(number);
         stream.batches[at].bytes = Some(batch.clone());
         self.bytes += batch.as_bytes().len();
+        self.large_bytes += stream.batches[at].large_len();
         let may_leave = !self.stalled.contains(&group) && stream.may_go_to(destination);
         if may_leave {
             stream.depart(at, batch, &self.terms);
@@ -261,6 +272,7 @@ impl<W: Recipient> Retries<W> {
             stream.in_flight -= 1;
             if batch.withheld.is_empty() {
                 self.bytes -= batch.len();
+                self.large_bytes -= batch.large_len();
                 stream.batches.remove(at);
                 self.kept(flight).batch = None;
             }
@@ -309,6 +321,7 @@ impl<W: Recipient> Retries<W> {
         let batch = stream.batches.pop_front()?;
 
         self.bytes -= batch.len();
+        self.large_bytes -= batch.large_len();
         self.kept(batch.flight).batch = None;
         Some((batch, error))
     }
