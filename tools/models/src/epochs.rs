@@ -12,14 +12,21 @@
 //! | a lock waits for the windows that were on the board before its claim | `LockPassesBoard` |
 //! | an epoch closes only after the previous one is released | `EpochsOverlap` |
 //! | it takes its timestamps when it closes | `StampedWhenLogged` |
-//! | a core logs its part in the order of the board, and in one flush | `OwnOrder`, `PartSpansFlushes` |
+//! | a core logs its part before it uses any later timestamp | `LaterStampFirst` |
+//! | it logs that part in the order of the board, and in one flush that the part begins | `OwnOrder`, `Part…` |
 //! | that part, and all later records of its log, wait for the release | `AppliedBeforeRelease`, `LaterRecordPasses` |
 //! | a read waits for the durable writes to its keys, released or not | `ReadPassesHeldWrite` |
 //! | a log drops an epoch only after a released record has noted it | `TrimLosesNote`, `TrimTrustsHeldNote` |
+//! | it drops an entry that it has copied forward only after the copy is released | `TrimTrustsHeldCopy` |
 //!
-//! `recovery` has the rules after a crash. Crashes are not limited. A transaction reads on any cores and writes on one,
-//! because the model `commit` checks its commit. A closed group, such as one with a full disk, is a claim on all its
-//! keys.
+//! `recovery` has the rules after a crash. Crashes are not limited. The model assumes this of an implementation:
+//!
+//! - A closed epoch cannot abort. So a core logs its part even for a halted group or on a nearly full disk, and a disk
+//!   that hangs holds the other logs of that epoch.
+//! - The board limits an epoch, so that each part fits into one flush.
+//! - A lock that is extended or restored also posts its claim, and waits in the same way.
+//! - A connection has one window at a time on the board.
+//! - A transaction commits atomically. Here it reads on any cores and writes on one.
 
 mod board;
 mod checks;
@@ -44,6 +51,8 @@ struct Epochs {
     has_crashes: bool,
     /// Whether logs write notes while they are idle, and drop applied records.
     has_trims: bool,
+    /// Whether they also copy a lone write forward, and then drop its record.
+    has_copies: bool,
     /// Whether a crash may destroy one log.
     has_damage: bool,
     /// Whether the timestamps run out once, until log 0 commits a new ceiling.
@@ -66,16 +75,20 @@ enum Bug {
     LockPassesBoard,
     EpochsOverlap,
     StampedWhenLogged,
+    LaterStampFirst,
     OwnOrder,
+    PartJoinsFlush,
     PartSpansFlushes,
     AppliedBeforeRelease,
     LaterRecordPasses,
     ReadPassesHeldWrite,
     TrimLosesNote,
     TrimTrustsHeldNote,
+    TrimTrustsHeldCopy,
     NothingCut,
     JudgedBeforeSync,
     LostLogLacksEpoch,
+    OldDamageCounts,
     ReplacedBeforeNote,
 }
 
@@ -91,6 +104,8 @@ struct State {
     is_recovering: bool,
     /// The cores whose log was destroyed.
     lost: Set,
+    /// The windows that were sent before that.
+    exposed: Set,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -115,6 +130,8 @@ struct Closed {
     windows: Vec<usize>,
     logged: Set,
     durable: Set,
+    /// The cores that have used a later timestamp, and can no longer log their part.
+    overtaken: Set,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -137,6 +154,10 @@ struct Record {
     epoch: Option<Epoch>,
     note: u8,
     windows: Vec<usize>,
+    /// The lone writes that were copied forward into it.
+    copies: Set,
+    /// Whether it shares the flush of the record before it.
+    joins_flush: bool,
     raises_ceiling: bool,
     is_applied: bool,
 }
@@ -161,6 +182,7 @@ enum Action {
     Hear { core: usize },
     Apply { core: usize, record: usize },
     Note { core: usize },
+    CopyForward { core: usize },
     Trim { core: usize },
     ReachCeiling,
     Recovery(recovery::Step),
@@ -206,6 +228,9 @@ impl Epochs {
             actions.extend((own.note() < own.heard).then_some(Action::Note { core }));
             actions.extend(self.may_trim(own).then_some(Action::Trim { core }));
         }
+        if self.has_copies && !own.copies(|_| true).has_all(own.oldest_lone_writes()) {
+            actions.push(Action::CopyForward { core });
+        }
     }
 }
 
@@ -222,11 +247,8 @@ impl Protocol for Epochs {
         if state.is_recovering {
             return;
         }
-        for (window, (_, access)) in self.windows.iter().enumerate() {
-            let has_owners = self.cores_of(access.keys).and(state.lost).is_empty();
-            let is_idle = state.clients[window].status == Status::Idle;
-            actions.extend((is_idle && has_owners).then_some(Action::Send { window }));
-        }
+        let idle = (0..self.windows.len()).filter(|window| state.clients[*window].status == Status::Idle);
+        actions.extend(idle.map(|window| Action::Send { window }));
         actions.extend(self.may_close(state).then_some(Action::Close));
         actions.extend((self.has_ceiling && state.ceiling == Ceiling::Ahead).then_some(Action::ReachCeiling));
         self.all_cores().iter().for_each(|core| self.core_actions(state, core, actions));
@@ -250,6 +272,10 @@ impl Protocol for Epochs {
             Action::Hear { core } => state.cores[core].heard = state.board.released,
             Action::Apply { core, record } => self.apply(state, core, record),
             Action::Note { core } => state.cores[core].append(Record::default()),
+            Action::CopyForward { core } => {
+                let own = &mut state.cores[core];
+                own.append(Record { copies: own.oldest_lone_writes(), ..Record::default() });
+            }
             Action::Trim { core } => self.trim(state, core),
             Action::ReachCeiling => {
                 state.ceiling = Ceiling::Reached;

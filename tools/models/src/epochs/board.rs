@@ -36,13 +36,20 @@ impl Epochs {
     pub(super) fn close(&self, Board { open, closed, released }: &mut Board) {
         let keys = open.iter().fold(Set::EMPTY, |keys, window| keys.or(self.windows[*window].1.keys));
         let epoch = Epoch { number: *released + closed.len() as u8 + 1, cores: self.cores_of(keys) };
-        closed.push(Closed { epoch, windows: std::mem::take(open), logged: Set::EMPTY, durable: Set::EMPTY });
+        let [logged, durable, overtaken] = [Set::EMPTY; 3];
+        closed.push(Closed { epoch, windows: std::mem::take(open), logged, durable, overtaken });
+    }
+
+    /// Whether a core may take a timestamp for another request.
+    pub(super) fn may_stamp(&self, state: &State, core: usize) -> bool {
+        state.next_part(core).is_none() || self.has(Bug::LaterStampFirst)
     }
 
     pub(super) fn may_log_part(&self, state: &State, core: usize) -> bool {
         let Some(at) = state.next_part(core) else { return false };
         let is_claimed = |window: &usize| self.meets(*window, core, state.cores[core].claims);
-        !(self.has(Bug::EpochWaitsForClaim) && state.board.closed[at].windows.iter().any(is_claimed)
+        !(state.board.closed[at].overtaken.has(core)
+            || self.has(Bug::EpochWaitsForClaim) && state.board.closed[at].windows.iter().any(is_claimed)
             || self.has(Bug::StampedWhenLogged) && state.ceiling == Ceiling::Reached)
     }
 
@@ -59,6 +66,8 @@ impl Epochs {
         if self.has(Bug::PartSpansFlushes) {
             state.cores[core].append(Record { epoch, ..Record::default() });
         }
-        state.cores[core].append(Record { epoch, windows, ..Record::default() });
+        let own = &mut state.cores[core];
+        let joins_flush = self.has(Bug::PartJoinsFlush) && own.synced < own.log.len();
+        own.append(Record { epoch, windows, joins_flush, ..Record::default() });
     }
 }

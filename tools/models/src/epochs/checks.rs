@@ -18,13 +18,17 @@ const HOLDS_LONE: &str = "a durable lone write waits for the release of an epoch
 const CUTS: &str = "recovery finds an incomplete epoch";
 const KEEPS: &str = "recovery keeps a window that was not answered";
 const TRIMS: &str = "one log has dropped an epoch that another still has";
+const HOLDS_COPY: &str = "a copy waits for the release of an epoch";
 const SURVIVES: &str = "a write outlives the log of another core";
 const HOLDS_CEILING: &str = "a new ceiling waits for the release of an epoch";
 
 impl Epochs {
-    /// The keys that a window writes, except those whose log was destroyed.
+    /// The keys that a window writes, except those whose log was destroyed afterwards.
     fn kept_writes(&self, state: &State, window: usize) -> Set {
-        self.windows[window].1.writes.filter(|key| !state.lost.has(self.owners[key]))
+        self.windows[window]
+            .1
+            .writes
+            .filter(|key| !(state.exposed.has(window) && state.lost.has(self.owners[key])))
     }
 
     fn is_whole(&self, state: &State, window: usize) -> bool {
@@ -72,6 +76,7 @@ pub fn properties() -> Vec<Property<Search<Epochs>>> {
             state.cores[0].claims.iter().any(|window| it.protocol.meets(window, 0, state.unlogged(0)))
         }),
         sometimes(HOLDS_LONE, |_, state| holds(&state.0, |record| !record.windows.is_empty())),
+        sometimes(HOLDS_COPY, |_, state| holds(&state.0, |record| !record.copies.is_empty())),
         sometimes(HOLDS_CEILING, |_, Hashed(state, _)| {
             state.ceiling == Ceiling::Reached && holds(state, |record| record.raises_ceiling)
         }),
@@ -103,6 +108,12 @@ fn with_crashes(bounds: Epochs) -> Epochs {
 
 fn with_trims(bounds: Epochs) -> Epochs {
     Epochs { has_trims: true, ..with_crashes(bounds) }
+}
+
+/// The second lone write lets the log drop the first.
+fn copied_write() -> Epochs {
+    let write = (Way::Lone, "", "a");
+    Epochs { has_copies: true, ..with_trims(writer_and(&[write, write])) }
 }
 
 fn with_damage(bounds: Epochs) -> Epochs {
@@ -144,6 +155,11 @@ fn trimmed_logs_on_three_cores() {
 }
 
 #[test]
+fn a_lone_write_is_copied_forward() {
+    assert_correct(copied_write(), &[HOLDS_COPY, CUTS]);
+}
+
+#[test]
 fn a_destroyed_log() {
     assert_correct(with_damage(with_trims(writer_and(&[(Way::Lone, "", "a")]))), &[SURVIVES, HOLDS_LONE]);
     assert_correct(with_damage(three_cores()), &[SURVIVES]);
@@ -164,16 +180,20 @@ fn each_broken_variant_violates_its_invariant() {
         (Bug::LockPassesBoard, transaction(), ORDERED),
         (Bug::EpochsOverlap, with_crashes(three_cores()), ATOMIC),
         (Bug::StampedWhenLogged, with_ceiling(writer_and(&[])), CAN_FINISH),
+        (Bug::LaterStampFirst, lone_write(), CAN_FINISH),
         (Bug::OwnOrder, rivals(), ORDERED),
+        (Bug::PartJoinsFlush, with_crashes(lone_write()), DURABLE),
         (Bug::PartSpansFlushes, alone(), ATOMIC),
         (Bug::AppliedBeforeRelease, with_crashes(two_reads()), DURABLE),
         (Bug::LaterRecordPasses, with_crashes(lone_write()), DURABLE),
         (Bug::ReadPassesHeldWrite, two_reads(), ORDERED),
         (Bug::TrimLosesNote, with_trims(writer_and(&[])), DURABLE),
         (Bug::TrimTrustsHeldNote, with_trims(rivals()), DURABLE),
+        (Bug::TrimTrustsHeldCopy, copied_write(), DURABLE),
         (Bug::NothingCut, alone(), ATOMIC),
         (Bug::JudgedBeforeSync, alone(), ATOMIC),
         (Bug::LostLogLacksEpoch, with_damage(lone_write()), DURABLE),
+        (Bug::OldDamageCounts, with_damage(alone()), ATOMIC),
         (Bug::ReplacedBeforeNote, with_damage(lone_write()), DURABLE),
     ] {
         assert_violates(Epochs { bug: Some(bug), ..bounds }, bug, invariant);

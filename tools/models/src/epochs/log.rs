@@ -16,6 +16,20 @@ impl Core {
         self.log.last().map_or(0, |record| record.note)
     }
 
+    /// The writes of the first record, if they are lone and applied.
+    pub(super) fn oldest_lone_writes(&self) -> Set {
+        let first = self.log.first().filter(|record| record.is_applied && record.epoch.is_none());
+        Set::of(first.into_iter().flat_map(|record| record.windows.iter().copied()))
+    }
+
+    /// The writes that were copied into the chosen records.
+    pub(super) fn copies(&self, is_chosen: impl Fn(usize) -> bool) -> Set {
+        (0..self.log.len())
+            .filter(|at| is_chosen(*at))
+            .map(|at| self.log[at].copies)
+            .fold(Set::EMPTY, Set::or)
+    }
+
     /// The windows that are not applied, among the first records.
     pub(super) fn unapplied(&self, records: usize) -> Set {
         let records = self.log[..records].iter().filter(|record| !record.is_applied);
@@ -45,7 +59,7 @@ impl Epochs {
         for window in record.windows.clone() {
             let part = self.part(window, core);
             self.see(state, window, part.keys);
-            part.writes.iter().for_each(|key| state.values[key] = state.values[key].with(window));
+            self.add_writes(&mut state.values, Set::of([window]), core);
             if self.windows[window].1.keys.iter().all(|key| state.clients[window].seen[key].is_some()) {
                 self.answer(state, window);
             }
@@ -61,11 +75,20 @@ impl Epochs {
             || self.has(Bug::TrimLosesNote)
     }
 
+    /// The tables take the writes of the first record, unless a later one has their copies.
     pub(super) fn trim(&self, state: &mut State, core: usize) {
-        state.cores[core].synced -= 1;
-        for window in state.cores[core].log.remove(0).windows {
-            let writes = self.part(window, core).writes;
-            writes.iter().for_each(|key| state.trimmed[key] = state.trimmed[key].with(window));
+        let own = &mut state.cores[core];
+        let is_kept =
+            |at: usize| own.log[at].is_applied || at < own.synced && self.has(Bug::TrimTrustsHeldCopy);
+        let (copied, first) = (own.copies(is_kept), own.log.remove(0));
+        own.synced -= 1;
+        let windows = Set::of(first.windows).filter(|window| !copied.has(window));
+        self.add_writes(&mut state.trimmed, windows.or(first.copies), core);
+    }
+
+    pub(super) fn add_writes(&self, values: &mut [Set], windows: Set, core: usize) {
+        for window in windows.iter() {
+            self.part(window, core).writes.iter().for_each(|key| values[key] = values[key].with(window));
         }
     }
 }

@@ -4,10 +4,11 @@
 //! |---|---|
 //! | recovery first syncs all logs, because a killed process leaves records that are not durable | `JudgedBeforeSync` |
 //! | if no log has noted the newest epoch, and one lacks its part, the others are cut before theirs | `NothingCut` |
-//! | a destroyed log counts as having its part | `LostLogLacksEpoch` |
+//! | a destroyed log counts as having its part, but only until it is replaced | `LostLogLacksEpoch`, `OldDamageCounts` |
 //! | the logs note a kept epoch before one of them is replaced | `ReplacedBeforeNote` |
 //!
-//! A change of the number of cores also replaces logs. Recovery keeps nothing in memory between its steps.
+//! A change of the number of cores also replaces logs. Damage that spares a part of a log is not modelled.
+//! Recovery keeps nothing in memory between its steps.
 
 use super::{Board, Bug, Ceiling, Core, Epoch, Epochs, Record, State};
 use crate::history::Status;
@@ -69,10 +70,13 @@ impl State {
 impl Epochs {
     /// The epoch that recovery must cut.
     pub(super) fn incomplete_epoch(&self, state: &State) -> Option<Epoch> {
-        let lacks = |own: &Core, epoch| {
-            own.position_of(epoch).is_none() && (!own.is_damaged || self.has(Bug::LostLogLacksEpoch))
+        let is_excused = |core: usize| match self.bug {
+            Some(Bug::LostLogLacksEpoch) => false,
+            Some(Bug::OldDamageCounts) => state.lost.has(core),
+            _ => state.cores[core].is_damaged,
         };
-        let is_incomplete = |epoch: &Epoch| epoch.cores.iter().any(|core| lacks(&state.cores[core], *epoch));
+        let lacks = |core: usize, epoch| state.cores[core].position_of(epoch).is_none() && !is_excused(core);
+        let is_incomplete = |epoch: &Epoch| epoch.cores.iter().any(|core| lacks(core, *epoch));
         state.epoch_in_doubt().filter(is_incomplete).filter(|_| !self.has(Bug::NothingCut))
     }
 
@@ -116,13 +120,16 @@ impl Epochs {
                 state.cores.iter_mut().for_each(|core| core.log.truncate(core.synced));
             }
             Step::Destroy { core } => {
+                state.exposed =
+                    Set::of(0..self.windows.len()).filter(|it| state.clients[it].status != Status::Idle);
                 (state.lost, state.cores[core]) =
                     (Set::of([core]), Core { is_damaged: true, ..Core::default() });
             }
             Step::Sync { core } => state.cores[core].synced = state.cores[core].log.len(),
             Step::Cut { core } => {
                 let (epoch, own) = (self.incomplete_epoch(state), &mut state.cores[core]);
-                own.synced = epoch.and_then(|epoch| own.position_of(epoch)).expect("the step is enabled");
+                let part = epoch.and_then(|epoch| own.position_of(epoch)).expect("the step is enabled");
+                own.synced = part.saturating_sub(own.log[part].joins_flush.into());
                 own.log.truncate(own.synced);
             }
             Step::Note { core } => {
@@ -143,6 +150,7 @@ impl Epochs {
         }
         for core in self.all_cores().iter() {
             state.cores[core].heard = state.board.released;
+            self.add_writes(&mut state.values, state.cores[core].copies(|_| true), core);
             (0..state.cores[core].log.len()).for_each(|record| self.apply(state, core, record));
         }
     }
