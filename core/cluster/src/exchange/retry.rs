@@ -112,8 +112,8 @@ pub struct Retries<W> {
     /// When to acknowledge the replies of which group, in that order.
     acknowledgements: VecDeque<(Mono, GroupId)>,
     bytes: usize,
-    /// The part of them in batches of large writes.
-    large_bytes: usize,
+    /// The part of them in batches of small writes.
+    small_bytes: usize,
     budget_bytes: usize,
 }
 
@@ -135,7 +135,7 @@ impl<W: Recipient> Retries<W> {
             received: BTreeMap::new(),
             acknowledgements: VecDeque::new(),
             bytes: 0,
-            large_bytes: 0,
+            small_bytes: 0,
             budget_bytes,
         }
     }
@@ -233,7 +233,7 @@ impl<W: Recipient> Retries<W> {
         match self.terms.may_fail_over {
             true => self.bytes > 2 * self.budget_bytes + REQUEST_BYTES_MAX,
             false if request_bytes > SMALL_BYTES_MAX => self.bytes > self.budget_bytes,
-            false => (self.bytes - self.large_bytes) / 2 > self.budget_bytes,
+            false => self.small_bytes / 2 > self.budget_bytes,
         }
     }
 
@@ -263,7 +263,7 @@ impl<W: Recipient> Retries<W> {
         let batches = self.streams.iter().map(|(group, stream)| stream.check(self.stalled.contains(group)));
         let reads = self.by_flight.iter().map(|kept| kept.reads.bytes());
         assert_eq!(batches.chain(reads).sum::<usize>(), self.bytes, "kept bytes are counted wrongly");
-        assert_eq!(self.streams.values().map(Stream::large_bytes).sum::<usize>(), self.large_bytes);
+        assert_eq!(self.streams.values().map(Stream::small_bytes).sum::<usize>(), self.small_bytes);
         assert_eq!(self.withheld_reads.is_empty(), self.reads_due.is_none(), "a read is forgotten");
     }
 }

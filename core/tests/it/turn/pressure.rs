@@ -317,6 +317,19 @@ fn a_large_block_or_script_that_only_reads_is_served_beside_a_large_write() {
     }
 }
 
+/// O11: the read waits for the other core, and its copy is kept meanwhile.
+#[test]
+fn a_small_write_is_served_beside_a_large_read() {
+    let mut host = plain_node(seed(24), 2, 1, World::default(), |settings| {
+        settings.budgets.proposals = Budget::shared(1 << 20, 2).with_overdraft();
+    });
+    let [reader, small] = [(); 2].map(|()| host.connect(1));
+    host.pause(0, 200);
+    host.send(reader, &request(&[b"HGET", b"k", &vec![b'f'; 2 << 20]]));
+    assert!(host.run_until(MILLIS, |host| host.machines().any(|core| core.counters().retry_bytes > 1 << 20)));
+    expect(&mut host, small, &words("SET other v"), "+OK\r\n");
+}
+
 /// O11
 #[test]
 fn only_small_writes_are_served_beside_one_that_exceeds_the_budget() {

@@ -67,10 +67,10 @@ impl<W> KeptBatch<W> {
         self.bytes.as_ref().map_or(0, |bytes| bytes.as_bytes().len())
     }
 
-    /// Its length if its writes are large on average, and otherwise 0. The factor covers their encoding.
-    fn large_len(&self) -> usize {
+    /// Its length if its writes are small on average, and otherwise 0. The factor covers their encoding.
+    fn small_len(&self) -> usize {
         let count = self.bytes.as_ref().map_or(0, BatchBuf::count) as usize;
-        if self.len() > count * 2 * SMALL_BYTES_MAX { self.len() } else { 0 }
+        if self.len() <= count * 2 * SMALL_BYTES_MAX { self.len() } else { 0 }
     }
 }
 
@@ -166,8 +166,8 @@ impl<W> Stream<W> {
         is_over.then_some(if is_late { ReplyError::TryAgain } else { oldest.error })
     }
 
-    pub fn large_bytes(&self) -> usize {
-        self.batches.iter().map(KeptBatch::large_len).sum()
+    pub fn small_bytes(&self) -> usize {
+        self.batches.iter().map(KeptBatch::small_len).sum()
     }
 
     /// Asserts the invariants, and returns the kept bytes.
@@ -208,7 +208,7 @@ impl<W: Recipient> Retries<W> {
         let at = stream.position(number);
         stream.batches[at].bytes = Some(batch.clone());
         self.bytes += batch.as_bytes().len();
-        self.large_bytes += stream.batches[at].large_len();
+        self.small_bytes += stream.batches[at].small_len();
         let may_leave = !self.stalled.contains(&group) && stream.may_go_to(destination);
         if may_leave {
             stream.depart(at, batch, &self.terms);
@@ -272,7 +272,7 @@ impl<W: Recipient> Retries<W> {
             stream.in_flight -= 1;
             if batch.withheld.is_empty() {
                 self.bytes -= batch.len();
-                self.large_bytes -= batch.large_len();
+                self.small_bytes -= batch.small_len();
                 stream.batches.remove(at);
                 self.kept(flight).batch = None;
             }
@@ -321,7 +321,7 @@ impl<W: Recipient> Retries<W> {
         let batch = stream.batches.pop_front()?;
 
         self.bytes -= batch.len();
-        self.large_bytes -= batch.large_len();
+        self.small_bytes -= batch.small_len();
         self.kept(batch.flight).batch = None;
         Some((batch, error))
     }
