@@ -24,7 +24,7 @@ mod sync;
 mod tests;
 mod walls;
 
-pub use allocator::{Anchor, Grant, Issued, NoTime, Rate, TimestampAllocator};
+pub use allocator::{Anchor, Grant, Issued, NoTime, RESERVED_TIMESTAMPS, Rate, TimestampAllocator};
 pub(crate) use combiner::Combiner;
 pub(crate) use fetched::Fetched;
 pub(crate) use offset::{Gauge, shift_to};

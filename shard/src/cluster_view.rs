@@ -2,6 +2,7 @@
 
 pub mod accounts;
 pub(crate) mod board;
+pub(crate) mod epochs;
 pub(crate) mod starts;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub struct ClusterView {
     ticks: Mutex<BTreeMap<CoreId, Mono>>,
     pub(crate) board: Board,
     pub(crate) combiner: Combiner,
+    epochs: epochs::EpochBoard,
     pub starts: starts::Starts,
     pub accounts: accounts::SharedAccounts,
 }
@@ -50,6 +52,7 @@ impl ClusterView {
             ticks: Mutex::default(),
             board: Board::default(),
             combiner: Combiner::default(),
+            epochs: epochs::EpochBoard::default(),
             starts: starts::Starts::default(),
             accounts: accounts::SharedAccounts::default(),
         }

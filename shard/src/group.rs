@@ -58,6 +58,7 @@ pub use waiting::After;
 use waiting::{BatchLocation, BatchNumber, Wait, WaitingReads};
 
 use crate::clock::{Fetched, Issued, TimestampAllocator};
+use crate::cluster_view::epochs::Seat;
 use crate::consensus::lease::Lease;
 use crate::consensus::node::{Node, Unreachable};
 use crate::consensus::peer::{Condition, Notice};
@@ -106,6 +107,8 @@ pub struct Moment<'a> {
     pub fetched: &'a Fetched,
     /// The timestamps that a round has taken for all its entries, and has not used yet.
     pub reserved: Option<&'a Cell<Issued>>,
+    /// Where locks are posted, if the node uses commit epochs.
+    pub seat: Option<&'a Seat>,
     pub entry_bytes_max: usize,
     pub wait_ms_max: u64,
     pub lock_wait_ms_max: u64,

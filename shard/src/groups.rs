@@ -20,6 +20,7 @@ mod counting;
 mod direct;
 mod duties;
 mod env;
+pub(crate) mod epochs;
 mod error;
 mod fetching;
 mod fitness;
@@ -60,6 +61,7 @@ pub use counting::Counting;
 pub use direct::{DirectKey, Window};
 use duties::Duties;
 use env::Env;
+pub use epochs::EpochPart;
 pub use error::{OpenError, Stopped};
 pub use fitness::{Condition, Outage};
 use jobs::{CheckpointRemoval, Jobs};
@@ -73,7 +75,6 @@ use pinion_lsm::{Engine, FlushState};
 use pinion_wal::Wal;
 use quiescence::{Quiescence, Sleep};
 use reclamation::Reclamation;
-pub use rounds::Admission;
 use scheduling::Reported;
 use snapshots::Snapshots;
 pub use status::{FollowerStatus, ReplicaStatus};
@@ -84,6 +85,7 @@ use pinion_state::{BatchBuf, CoreId, Layout, Now, Prepared, Read, Replies, Reply
 use pinion_wal::{GroupId, Term};
 
 use crate::clock::{Oracle, TimestampAllocator};
+use crate::cluster_view::epochs::Terms;
 use crate::group::{After, Group, Late, Led, ReplicaHealth};
 
 /// A replica, and what each part keeps about it.
@@ -100,6 +102,8 @@ struct Member {
     led: Led,
     /// When its next duty is due, while it is idle.
     alarm: Option<Mono>,
+    /// What the board of commit epochs says about it.
+    terms: Terms,
 }
 
 impl Member {
@@ -172,6 +176,7 @@ impl Groups {
         self.env.disk.completed() != self.completed
             || self.env.board().version() != self.env.view.version
             || !self.env.active_groups.dirty.is_empty()
+            || self.has_epoch_news()
     }
 
     /// The second half of [`Groups::begin`].
@@ -377,6 +382,9 @@ impl Groups {
         }
         self.ask_for_time();
         self.late.deliver(out);
+        if self.uses_epochs() {
+            self.post_terms();
+        }
         self.look_away();
     }
 
@@ -434,6 +442,7 @@ impl Groups {
             starved,
             self.log_deadline(),
             self.next_look_at_disk(),
+            self.next_look_at_epochs(),
             timeless,
             self.env.peers.next_tick,
             self.next_snapshot_deadline(),
@@ -598,13 +607,14 @@ impl Groups {
         if self.stopped.is_some() {
             return;
         }
-        let stable = match self.env.wal.poll(self.env.now.mono) {
-            Ok(stable) => stable,
-            Err(poison) => return self.stop(Stopped::Log(poison)),
-        };
+        if let Err(poison) = self.env.wal.poll(self.env.now.mono) {
+            return self.stop(Stopped::Log(poison));
+        }
         if let Some(poison) = self.env.engine.poisoned() {
             return self.stop(Stopped::Rows(poison));
         }
+        self.follow_epoch();
+        let stable = self.env.wal.stable();
         while self.env.flights.front().is_some_and(|flight| flight.position <= stable) {
             let Some(flight) = self.env.flights.pop_front() else { break };
             let member = &mut self.members[flight.member];

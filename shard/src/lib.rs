@@ -11,6 +11,7 @@
 //!
 //! | part | job |
 //! |---|---|
+//! | `admission`, `key_set` | whether a group takes a round, and the keys that a request claims |
 //! | `clock` | the timestamp oracle |
 //! | `traffic` | samples the load by slot, and keeps its history |
 //! | `scheduler` | decides which ranges split, merge and move |
@@ -20,23 +21,27 @@
 //! | `group` | one replica of one group |
 //! | `groups` | all groups of a core, over one log and one engine |
 
+mod admission;
 pub mod clock;
 pub mod cluster_view;
 pub mod consensus;
 pub mod directory;
 pub mod group;
 mod groups;
+mod key_set;
 pub mod limits;
 #[cfg(all(test, debug_assertions))]
 mod planted;
 pub mod scheduler;
 pub mod traffic;
 
+pub use admission::Admission;
+pub use cluster_view::epochs::{PostedPart, PostedRound};
 pub use group::copies::Copies;
 pub use group::load::{Load, RangeLoad};
 pub use group::replica_reads::Freshness;
 pub use group::{After, Led, ReplicaHealth};
-pub use groups::{Admission, Condition, DirectKey, Outage, Window};
+pub use groups::{Condition, DirectKey, EpochPart, Outage, Window};
 pub use groups::{
     Counting, FollowerStatus, Groups, NotReset, OpenError, Options, ReplicaStatus, Setup, Stopped, Unchanged,
 };

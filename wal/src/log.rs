@@ -18,8 +18,10 @@
 //! | writing | `wal` | appends the record |
 //! | writing | `buffer` | places it in a block |
 //! | writing | `flush` | decides when it is written, and when it is stable |
+//! | writing | `parts` | holds it back until other logs have their parts of a commit epoch |
 //! | writing | `background` | prepares segments |
 //! | reading | `fetch` | reads entries by index while the log is open |
+//! | recovery | `agreement` | cuts an incomplete commit epoch from all logs |
 //! | recovery | `scan` | finds the valid blocks |
 //! | recovery | `records` | extracts their records |
 //! | recovery | `replay` | rebuilds the groups |
@@ -34,6 +36,7 @@
 //! | damage affects as few groups as possible | a group's records are numbered; summaries and markers store the last number |
 //! | a segment is reused only when no group needs it | needed entries are counted per segment; headers record the oldest needed segment before an older one is overwritten |
 
+mod agreement;
 mod atomic;
 mod background;
 mod batching;
@@ -54,6 +57,7 @@ mod metrics;
 mod open;
 mod options;
 mod pace;
+mod parts;
 mod pool;
 mod read;
 mod records;
@@ -67,8 +71,9 @@ pub mod survey;
 mod tests;
 mod wal;
 
+pub use agreement::agree;
 pub use error::{Damage, OpenError, Poison, ReadError, Unwritable};
-pub use format::RecordType;
+pub use format::{Participants, RecordType};
 pub use group::HardState;
 pub use ids::{HomeEpoch, Incarnation, Position};
 pub use metrics::Metrics;

@@ -182,6 +182,9 @@ impl Core {
         assert!(core.0 < cores, "core {core} of {cores}");
         let (live, neighbours) = (settings.live.seen(), settings.neighbours.as_ref());
         admin::configure_groups(&mut owner, &live, &settings);
+        if neighbours.is_none() && cores > 1 {
+            owner.use_epochs();
+        }
         let seed = seed_of(&settings.run_id, core);
         let link = Link::new(node, seed, tasks.spawner(), Owners::of(&routes));
         let session = u128::from(seed) << 64 | u128::from(node.0);

@@ -14,6 +14,7 @@ mod corks;
 mod disks;
 mod election_timeout;
 mod encryption;
+mod epochs;
 mod expiry_time;
 mod failing_disks;
 mod flushes;

@@ -11,6 +11,9 @@ use pinion_lsm::Timestamp;
 
 use super::sync::{AtomicU64, Ordering, fence, spin_loop};
 
+/// The replicated ceiling lies so many timestamps above that of a [`Grant`]. They are for one commit epoch.
+pub const RESERVED_TIMESTAMPS: u64 = 1 << 16;
+
 /// How fast the oracle's time runs against the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rate {
@@ -58,7 +61,7 @@ impl Anchor {
 pub struct Grant {
     /// Nothing is issued at or after this point.
     pub lease_end: Mono,
-    /// Nothing is issued at or above this timestamp; it is replicated.
+    /// Only the [reserve](RESERVED_TIMESTAMPS) is issued at or above this timestamp.
     pub ceiling: Timestamp,
     /// The time does not go beyond this, in milliseconds since 1970; it is replicated too.
     pub time_ms_max: u64,
@@ -160,6 +163,15 @@ impl TimestampAllocator {
                 Err(seen) => next = seen,
             }
         }
+    }
+
+    /// Takes `count` timestamps above `floor` for a commit epoch, which began while this allocator [issued](Self::issues).
+    /// They cannot wait for a new ceiling, because the log of the clock group may be waiting for that epoch.
+    pub fn take_reserved(&self, count: u64, floor: Timestamp, now: Mono) -> Issued {
+        let grant = self.grant();
+        let time_ms = grant.anchor.millis_at(now).min(grant.time_ms_max);
+        self.raise(Timestamp::from_millis(time_ms).min(grant.ceiling).max(floor.plus(1)));
+        Issued { base: Timestamp(self.next.0.fetch_add(count, Ordering::AcqRel)), time_ms }
     }
 
     /// The oracle's time at `now`, in milliseconds since 1970; `None` without a lease. It stands still at the

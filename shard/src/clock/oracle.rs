@@ -11,7 +11,7 @@ use pinion_lsm::Timestamp;
 use pinion_state::Now;
 use pinion_state::limits::{CEILING_RENEWAL_MS, CEILING_WINDOW_MS, CLOCK_ANCHOR_MS, CLOCK_STEP_MS_MAX};
 
-use super::allocator::{Anchor, Grant, Rate, TimestampAllocator};
+use super::allocator::{Anchor, Grant, RESERVED_TIMESTAMPS, Rate, TimestampAllocator};
 
 /// What the clock group replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -133,7 +133,9 @@ impl Oracle {
             let time_ms = leading.anchor.millis_at(now.mono);
             let base = Timestamp::from_millis(time_ms).max(self.allocator.next());
             // It always rises: it is also the timestamp of the entry that carries it.
-            let ceiling = base.plus(CEILING_WINDOW_MS << 16).max(leading.stored.ceiling.plus(1));
+            let ceiling = base
+                .plus((CEILING_WINDOW_MS << 16) + RESERVED_TIMESTAMPS)
+                .max(leading.stored.ceiling.plus(1));
             let time_ms = (time_ms + CEILING_WINDOW_MS).max(leading.stored.time_ms);
             Stored { ceiling, time_ms }
         })
@@ -176,7 +178,7 @@ impl Leading {
     const fn grant(&self) -> Grant {
         Grant {
             lease_end: self.lease_end,
-            ceiling: self.stored.ceiling,
+            ceiling: Timestamp(self.stored.ceiling.0 - RESERVED_TIMESTAMPS),
             time_ms_max: self.stored.time_ms,
             anchor: self.anchor,
         }
@@ -252,12 +254,24 @@ mod tests {
         assert_eq!(issued.time_ms, 50_001, "a ceiling does not move the time");
     }
 
+    /// T3
+    #[test]
+    fn a_commit_epoch_gets_timestamps_below_a_ceiling_that_has_run_out() {
+        let mut oracle = leading(Stored::default());
+        let (stored, allocator) = (renew(&mut oracle, at(0, 50_000)), oracle.allocator().clone());
+        let late = at(9_000, 0).mono;
+        assert!(allocator.take(1, late).is_err());
+        let issued = allocator.take_reserved(RESERVED_TIMESTAMPS, Timestamp::ZERO, late);
+        assert_eq!((issued.base.plus(RESERVED_TIMESTAMPS), issued.time_ms), (stored.ceiling, stored.time_ms));
+        assert!(!allocator.issues(at(0, 0).mono), "a second epoch could close");
+    }
+
     /// T4: a ceiling that is not renewed runs out, whatever the clock says.
     #[test]
     fn without_renewal_the_ceiling_runs_out() {
         let mut oracle = leading(Stored::default());
         let first = renew(&mut oracle, at(0, 50_000));
-        assert_eq!(first.ceiling.millis(), 53_000);
+        assert_eq!(first.ceiling, Timestamp::from_millis(53_000).plus(RESERVED_TIMESTAMPS));
         let allocator = oracle.allocator().clone();
         assert_eq!(oracle.turn(at(500, 50_500), Mono(u64::MAX)), None);
         assert!(oracle.turn(at(1_000, 51_000), Mono(u64::MAX)).is_some(), "renewed every second");

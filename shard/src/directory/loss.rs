@@ -164,6 +164,7 @@ pub fn accept_loss<'a>(
         if is_replicated(disk, layout, group).await? {
             return Err(LossError::Replicated { group, node: layout.node });
         }
+        super::agree(disk, layout).await?;
         let home = home(disk, layout, group, options).await?;
         let Home { log, mut wal, recovered } = home;
         let found = recovered.groups.get(&group);

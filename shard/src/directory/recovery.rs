@@ -236,6 +236,7 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
     if let Some(group) = options.emptied.iter().find(|group| !data_groups.contains(group)) {
         return Err(RecoveryError::NoGroup(*group));
     }
+    directory.run(None, super::agree(&disk, &layout))?;
     let (mut groups, mut members, mut newest_ms) = (Vec::new(), layout.first_members(), 0);
     let (mut courses, mut level) = (BTreeMap::new(), members.level);
     let mut is_alone = layout.began_alone() && !is_resumed;

@@ -110,6 +110,7 @@ pub fn rehome<'a>(
                     groups: groups.join(","),
                 });
             }
+            super::agree(disk, &layout).await?;
             if layout.cores == cores {
                 return Ok(layout);
             }

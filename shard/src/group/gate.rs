@@ -18,8 +18,8 @@
 //! The [intents] of rounds are ordered by stamps instead. While no transaction or round is active, the gate is open
 //! and checks nothing.
 
+mod board;
 mod intents;
-mod keys;
 mod local;
 mod locks;
 mod long_waits;
@@ -28,9 +28,9 @@ mod spills;
 mod steps;
 mod whole_groups;
 
-pub(super) use keys::KeySet;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use intents::{Intent, Order};
 use locks::Request;
@@ -50,6 +50,7 @@ use whole_groups::{Aside, Waiter};
 use super::backlog::Backlog;
 use super::waiting::BatchNumber;
 use super::{After, Group, Moment, refuse};
+use crate::key_set::KeySet;
 
 /// What a waiting claim counts against the budget of proposals, besides its bytes.
 const CLAIM_BYTES: usize = 128;
@@ -80,6 +81,8 @@ pub(super) struct Gate {
     next_old_lock: Option<Mono>,
     /// The origins and numbers of the last batches that were refused because of such a lock.
     refused: VecDeque<(CoreId, u64)>,
+    /// The number of its key sets on the [board].
+    posted: usize,
 }
 
 struct Claim {
@@ -112,6 +115,8 @@ struct Claim {
     walk_rounds: Option<u8>,
     /// Set once it has had to wait for an intent.
     order: Option<Order>,
+    /// Its keys on the [board].
+    posted: Vec<Arc<KeySet>>,
 }
 
 enum Stage {
@@ -154,6 +159,7 @@ impl Claim {
             spills_after: None,
             walk_rounds: None,
             order: None,
+            posted: Vec::new(),
         }
     }
 
@@ -478,6 +484,7 @@ impl Group {
         time_ms: u64,
         out: &mut dyn Replies,
     ) -> bool {
+        self.post_lock(claim, moment);
         let meets_round = matches!(claim.stage, Stage::Held { .. })
             && !self.gate.intents.is_empty()
             && (claim.order.is_some()

@@ -35,6 +35,17 @@ impl Group {
         }
     }
 
+    /// Proposes all pending batches with [reserved](Moment::reserved) timestamps, even if the group has halted.
+    pub fn propose_all(&mut self, moment: &Moment<'_>) {
+        while !self.pending.is_empty() {
+            assert!(
+                self.propose_one(moment).is_ok(),
+                "group {} cannot log its part of a commit epoch",
+                self.id
+            );
+        }
+    }
+
     /// Why the records that end transactions and rounds are refused, if they are. A sole voter logs them on a full
     /// disk too, in the room that the log keeps back. Their keys could otherwise not be read until space is freed.
     pub(super) fn refusal_of_endings(&self, moment: &Moment<'_>) -> Option<ReplyError> {

@@ -20,8 +20,8 @@ use pinion_state::limits::REPLICA_WAIT_MS;
 use pinion_state::{Prepared, Read, ReplicaId, Replies, Reply, ReplyError, ReplyTo};
 
 use super::Group;
-use super::gate::KeySet;
 use crate::consensus::peer::{Question, Vouch};
+use crate::key_set::KeySet;
 use crate::limits::VOUCH_REFRESH_MS;
 
 /// Waiting reads that are prefetched together.

@@ -99,6 +99,7 @@ fn write_a_key(machine: &mut Machine) {
 fn moment<'a>(mono: Mono, allocator: &'a TimestampAllocator, fetched: &'a Fetched) -> Moment<'a> {
     Moment {
         reserved: None,
+        seat: None,
         mono,
         allocator,
         fetched,

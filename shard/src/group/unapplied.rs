@@ -23,8 +23,8 @@ use pinion_state::{Key, Prepared, Read, batches};
 use pinion_wal::LogIndex;
 use rustc_hash::FxHashMap;
 
-use super::gate::KeySet;
 use super::{Group, Moment};
+use crate::key_set::KeySet;
 
 /// Reads judge expiry by a time that is at most this many milliseconds behind.
 const LAG_MS_MAX: u64 = 100;

@@ -42,7 +42,7 @@ impl Groups {
     pub fn next_to_wake(&mut self) -> Option<CoreId> {
         let Some(next) = self.env.view.to_wake.checked_sub(1) else {
             let helped = || self.env.engine.next_to_wake().map(|core| CoreId(core as u16));
-            return self.env.view.granted_time.pop().or_else(helped);
+            return self.env.view.called.pop().or_else(helped);
         };
         self.env.view.to_wake = next;
         Some(CoreId(self.env.view.to_wake))

@@ -17,6 +17,7 @@ use raft::eraftpb::Message;
 
 use super::Options;
 use super::active_groups::ActiveGroups;
+use super::epochs::Epochs;
 use super::peers::Peers;
 use crate::clock::{Fetched, TimestampAllocator};
 use crate::cluster_view::board::{Board, Note, Posted};
@@ -45,8 +46,8 @@ pub(super) struct View {
     pub posted: Posted,
     /// The cores below this number are to be woken.
     pub to_wake: u16,
-    /// So are these, whose timestamps have arrived.
-    pub granted_time: Vec<CoreId>,
+    /// So are these, whose timestamps have arrived or whose commit epoch has advanced.
+    pub called: Vec<CoreId>,
     /// When a job needs the next turn.
     pub next_look: Option<Mono>,
 }
@@ -70,6 +71,8 @@ pub(super) struct Env {
     pub active_groups: ActiveGroups,
     pub peers: Peers,
     pub view: View,
+    /// `None` unless this is one of several cores of a standalone node.
+    pub epochs: Option<Epochs>,
     pub allocator: Arc<TimestampAllocator>,
     /// Timestamps of an oracle on another node.
     pub fetched: Fetched,
@@ -101,6 +104,7 @@ impl Env {
             allocator,
             fetched,
             reserved: None,
+            seat: self.epochs.as_ref().map(|epochs| &epochs.seat),
             entry_bytes_max,
             wait_ms_max,
             lock_wait_ms_max,

@@ -60,7 +60,7 @@ impl Groups {
 
     /// Divides the oracle's answer among the cores of this node.
     pub(super) fn take_grant(&mut self, Grant { number, base, count, time_ms, .. }: Grant) {
-        let (own, granted) = (self.env.core, &mut self.env.view.granted_time);
+        let (own, granted) = (self.env.core, &mut self.env.view.called);
         let wake = |core| {
             if core != own && !granted.contains(&core) {
                 granted.push(core);

@@ -32,6 +32,7 @@ use super::vacancies::{Remains, Vacancies};
 use super::{Groups, Member, OpenError, Options};
 use crate::clock::{Fetched, Grant, Oracle, TimestampAllocator};
 use crate::cluster_view::ClusterView;
+use crate::cluster_view::epochs::Terms;
 use crate::cluster_view::starts::blocks_found;
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
@@ -202,6 +203,7 @@ impl Groups {
             active_groups: ActiveGroups::default(),
             peers,
             view: View::default(),
+            epochs: None,
             allocator,
             election_ticks: pinion_state::limits::ELECTION_TICKS,
             fetched: Fetched::new(seed.rotate_left(32) ^ u64::from(core.0)),
@@ -484,6 +486,7 @@ impl Opening<'_> {
             snapshots: Snapshots::default(),
             led: Led::default(),
             alarm: None,
+            terms: Terms::CLOSED,
             sleep: Sleep::Awake(0),
             used: Used::default(),
             jobs: Jobs::default(),

@@ -18,30 +18,20 @@ use pinion_wal::{GroupId, Wal};
 use smallvec::SmallVec;
 
 use super::Groups;
+use crate::Admission;
 use crate::clock::Issued;
 use crate::group::{Moment, refuse};
-
-/// Whether a group takes part in a round now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admission {
-    /// It does.
-    Open,
-    /// It does, except for the keys that are [claimed](Groups::is_claimed).
-    HasClaims,
-    /// It will once memory or timestamps are available again.
-    Throttled,
-    Closed,
-}
 
 impl Groups {
     /// Whether a round may write to a group that its origin knows in `epoch`.
     #[must_use]
     pub fn admission(&self, group: GroupId, epoch: u64) -> Admission {
-        let Some(at) = self.position_of(group).filter(|_| self.stopped.is_none()) else {
-            return Admission::Closed;
-        };
+        self.position_of(group).map_or(Admission::Closed, |at| self.admission_at(at, epoch))
+    }
+
+    pub(super) fn admission_at(&self, at: usize, epoch: u64) -> Admission {
         let (group, tree) = (&self.members[at].group, self.members[at].group.machine.apply.tree());
-        if !group.takes_rounds(epoch) || self.refusal(at).is_some() {
+        if self.stopped.is_some() || !group.takes_rounds(epoch) || self.refusal(at).is_some() {
             Admission::Closed
         } else if !tree.room() || tree.is_slowed() || !self.env.allocator.issues(self.env.now.mono) {
             Admission::Throttled

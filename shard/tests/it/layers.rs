@@ -27,6 +27,8 @@ const STATE: &[&str] = &[
 /// The parts of this crate, lowest first.
 const SHARD: &[&str] = &[
     "limits",
+    "admission",
+    "key_set",
     "clock",
     "traffic",
     "scheduler",

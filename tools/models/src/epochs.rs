@@ -1,31 +1,28 @@
 //! Commit epochs: the logs of a standalone node commit the windows that span its cores with one sync each.
 //!
-//! The server does not implement this protocol. It uses [prepared commands](crate::prepared) on such a node.
-//!
 //! The cores share a *board*. An origin appends its windows to the open *epoch* there. Any core closes that epoch,
 //! which fixes its order. Each core with a part of it logs that part as plain entries. The epoch is *released* when
-//! all parts are durable. Each record has a *note* with the newest released epoch.
+//! all parts are durable.
 //!
 //! | rule | broken variants |
 //! |---|---|
-//! | a lock posts a *claim* on the board, and the origin leaves out the windows that meet one | `WindowIgnoresClaim`, `EpochWaitsForClaim` |
+//! | a lock posts a *claim* on the board, and the windows that meet one stay out | `WindowIgnoresClaim`, `EpochWaitsForClaim` |
 //! | a lock waits for the windows that were on the board before its claim | `LockPassesBoard` |
 //! | an epoch closes only after the previous one is released | `EpochsOverlap` |
-//! | it takes its timestamps when it closes | `StampedWhenLogged` |
-//! | a core logs its part before it uses any later timestamp | `LaterStampFirst` |
-//! | it logs that part in the order of the board, and in one flush that the part begins | `OwnOrder`, `Part…` |
-//! | that part, and all later records of its log, wait for the release | `AppliedBeforeRelease`, `LaterRecordPasses` |
-//! | a read waits for the durable writes to its keys, released or not | `ReadPassesHeldWrite` |
-//! | a log drops an epoch only after a released record has noted it | `TrimLosesNote`, `TrimTrustsHeldNote` |
-//! | it drops an entry that it has copied forward only after the copy is released | `TrimTrustsHeldCopy` |
+//! | it closes below the ceiling, and its parts have a reserve of timestamps above that | `StampsNotReserved` |
+//! | a core logs its part in the order of the board | `OwnOrder` |
+//! | a part counts only with its last flush | `FirstFlushCounts` |
+//! | all flushes with a piece of it, and all later ones, wait for the release | `AppliedBeforeRelease`, `EarlierRecordPasses`, `LaterRecordPasses` |
+//! | a read first looks for the release, and then waits for the released writes to its keys | `ReadMissesRelease` |
+//! | each later flush repeats the newest part of its log | `PartNotRepeated` |
+//! | a log drops an entry that it has copied forward only after the copy is released | `TrimTrustsHeldCopy` |
 //!
-//! `recovery` has the rules after a crash. Crashes are not limited. The model assumes this of an implementation:
+//! `recovery` has the rules after a crash. Crashes are not limited. The model assumes this of the server:
 //!
-//! - A closed epoch cannot abort. So a core logs its part even for a halted group or on a nearly full disk, and a disk
-//!   that hangs holds the other logs of that epoch.
-//! - The board limits an epoch, so that each part fits into one flush.
+//! - A core logs its part even for a halted group or on a nearly full disk.
 //! - A lock that is extended or restored also posts its claim, and waits in the same way.
-//! - A connection has one window at a time on the board.
+//! - A connection has one window at a time on the board. The server checks it against the claims when the epoch closes.
+//! - No epoch closes before all logs are open.
 //! - A transaction commits atomically. Here it reads on any cores and writes on one.
 
 mod board;
@@ -49,7 +46,9 @@ struct Epochs {
     owners: Vec<usize>,
     windows: Vec<(Way, Access)>,
     has_crashes: bool,
-    /// Whether logs write notes while they are idle, and drop applied records.
+    /// Whether a part may share a flush with earlier records, and may span two flushes.
+    has_loose_parts: bool,
+    /// Whether logs write markers while they are idle, and drop applied records.
     has_trims: bool,
     /// Whether they also copy a lone write forward, and then drop its record.
     has_copies: bool,
@@ -74,22 +73,22 @@ enum Bug {
     EpochWaitsForClaim,
     LockPassesBoard,
     EpochsOverlap,
-    StampedWhenLogged,
-    LaterStampFirst,
+    StampsNotReserved,
     OwnOrder,
-    PartJoinsFlush,
-    PartSpansFlushes,
+    FirstFlushCounts,
     AppliedBeforeRelease,
+    EarlierRecordPasses,
     LaterRecordPasses,
-    ReadPassesHeldWrite,
-    TrimLosesNote,
-    TrimTrustsHeldNote,
+    ReadMissesRelease,
+    PartNotRepeated,
     TrimTrustsHeldCopy,
     NothingCut,
     JudgedBeforeSync,
     LostLogLacksEpoch,
     OldDamageCounts,
-    ReplacedBeforeNote,
+    AnyDamageCounts,
+    CutBeforeMark,
+    OpenedBeforeMark,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -130,8 +129,6 @@ struct Closed {
     windows: Vec<usize>,
     logged: Set,
     durable: Set,
-    /// The cores that have used a later timestamp, and can no longer log their part.
-    overtaken: Set,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -151,12 +148,17 @@ struct Core {
 /// One flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Record {
+    /// That of the newest part, since the log was opened.
     epoch: Option<Epoch>,
-    note: u8,
+    /// Whether this flush has a piece of that part, and whether the part continues in the next one.
+    has_piece: bool,
+    is_continued: bool,
+    /// Whether it, or the head of its log, says that the part is released.
+    shows_release: bool,
     windows: Vec<usize>,
     /// The lone writes that were copied forward into it.
     copies: Set,
-    /// Whether it shares the flush of the record before it.
+    /// Whether it shares the flush of the record before it, which does not wait.
     joins_flush: bool,
     raises_ceiling: bool,
     is_applied: bool,
@@ -177,11 +179,11 @@ enum Action {
     Claim { window: usize, core: usize },
     Grant { window: usize, core: usize },
     Close,
-    LogPart { core: usize },
+    LogPart { core: usize, joins: bool, spans: bool },
     Sync { core: usize },
     Hear { core: usize },
     Apply { core: usize, record: usize },
-    Note { core: usize },
+    Marker { core: usize },
     CopyForward { core: usize },
     Trim { core: usize },
     ReachCeiling,
@@ -220,13 +222,19 @@ impl Epochs {
                 actions.extend(self.may_grant(state, window, core).then_some(Action::Grant { window, core }));
             }
         }
-        actions.extend(self.may_log_part(state, core).then_some(Action::LogPart { core }));
+        if self.may_log_part(state, core) {
+            let shapes = [(false, false), (false, true), (own.synced < own.log.len(), false)];
+            let shapes = &shapes[..if self.has_loose_parts { shapes.len() } else { 1 }];
+            actions.extend(shapes.iter().map(|&(joins, spans)| Action::LogPart { core, joins, spans }));
+        }
         actions.extend((own.synced < own.log.len()).then_some(Action::Sync { core }));
         actions.extend((own.heard < state.board.released).then_some(Action::Hear { core }));
         actions.extend(self.next_record(state, core).map(|record| Action::Apply { core, record }));
         if self.has_trims {
-            actions.extend((own.note() < own.heard).then_some(Action::Note { core }));
-            actions.extend(self.may_trim(own).then_some(Action::Trim { core }));
+            // A copy serves as a marker too.
+            let needs_marker = !self.has_copies && own.doubt().is_some_and(|it| it.number <= own.heard);
+            actions.extend(needs_marker.then_some(Action::Marker { core }));
+            actions.extend(own.may_trim().then_some(Action::Trim { core }));
         }
         if self.has_copies && !own.copies(|_| true).has_all(own.oldest_lone_writes()) {
             actions.push(Action::CopyForward { core });
@@ -267,11 +275,11 @@ impl Protocol for Epochs {
             }
             Action::Grant { window, core } => self.grant(state, window, core),
             Action::Close => self.close(&mut state.board),
-            Action::LogPart { core } => self.log_part(state, core),
-            Action::Sync { core } => state.sync(core),
+            Action::LogPart { core, joins, spans } => self.log_part(state, core, joins, spans),
+            Action::Sync { core } => self.sync(state, core),
             Action::Hear { core } => state.cores[core].heard = state.board.released,
             Action::Apply { core, record } => self.apply(state, core, record),
-            Action::Note { core } => state.cores[core].append(Record::default()),
+            Action::Marker { core } => state.cores[core].append(Record::default()),
             Action::CopyForward { core } => {
                 let own = &mut state.cores[core];
                 own.append(Record { copies: own.oldest_lone_writes(), ..Record::default() });

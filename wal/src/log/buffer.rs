@@ -98,6 +98,7 @@ mod tests {
             flush_blocks: 0,
             flush_index: 0,
             flush_bytes: 0,
+            part: format::Part::default(),
         }
     }
 

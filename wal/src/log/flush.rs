@@ -106,6 +106,7 @@ impl Wal {
                 flush_blocks: 0,
                 flush_index: 0,
                 flush_bytes: 0,
+                part: closed.part,
             };
             let end = closed.start.plus(closed.buffer.blocks() as u64);
             let (buf, len) = closed.buffer.seal(header);
@@ -120,6 +121,7 @@ impl Wal {
                 op,
                 end,
                 last: closed.last,
+                part: closed.part,
                 since: self.now,
                 done: false,
                 bytes,
@@ -132,9 +134,16 @@ impl Wal {
         }
     }
 
+    /// Whether all records are stable.
+    fn is_settled(&self) -> bool {
+        self.open.is_none()
+            && self.closed.is_empty()
+            && self.flights.is_empty()
+            && self.awaited_epoch().is_none()
+    }
+
     fn mark_when_idle(&mut self) {
-        let idle = self.open.is_none() && self.closed.is_empty() && self.flights.is_empty();
-        if !idle || self.marked {
+        if !self.is_settled() || self.marked {
             self.idle_since = None;
             return;
         }
@@ -168,8 +177,7 @@ impl Wal {
         }
         while self.flights.front().is_some_and(|flight| flight.done) {
             let flight = self.flights.pop_front().expect("seen above");
-            self.stable = flight.last;
-            self.stable_block = flight.end;
+            self.note_durable(flight.last, flight.end, flight.part);
         }
         self.submit_closed();
         self.drop_segments();
@@ -422,8 +430,7 @@ impl Wal {
     /// Whether everything appended is stable, and a stable marker and the head say so: from then on damage to any record is found.
     #[must_use]
     pub fn is_marked(&self) -> bool {
-        let settled = self.open.is_none() && self.closed.is_empty() && self.flights.is_empty();
-        self.marked && settled && self.head_due().is_none()
+        self.marked && self.is_settled() && self.head_due().is_none()
     }
 
     /// The last record appended.

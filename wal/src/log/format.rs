@@ -46,6 +46,47 @@ pub(super) struct BlockHeader {
     pub flush_index: u16,
     /// Bytes of records in the flush.
     pub flush_bytes: u32,
+    /// The newest part that begins in this flush, or in an earlier one of this incarnation.
+    pub part: Part,
+}
+
+/// The records that one log has of a [commit epoch](super::parts).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Part {
+    /// It has 47 bits. 0 stands for none.
+    pub commit_epoch: u64,
+    /// It is empty if this part continues in the next flush.
+    pub logs: Participants,
+}
+
+/// A summary of the logs that have a part of a commit epoch. It names the last of them once the others are known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Participants {
+    /// At most 256.
+    pub(super) count: u16,
+    pub(super) ids_xor: u8,
+}
+
+impl FromIterator<LogId> for Participants {
+    fn from_iter<T: IntoIterator<Item = LogId>>(logs: T) -> Self {
+        let add = |all: Self, log: LogId| Self { count: all.count + 1, ids_xor: all.ids_xor ^ log.0 as u8 };
+        logs.into_iter().fold(Self::default(), add)
+    }
+}
+
+impl Part {
+    pub const fn is_complete(self) -> bool {
+        self.logs.count > 0
+    }
+
+    const fn to_bits(self) -> u64 {
+        self.commit_epoch << 17 | (self.logs.count as u64) << 8 | self.logs.ids_xor as u64
+    }
+
+    const fn from_bits(bits: u64) -> Self {
+        let logs = Participants { count: (bits >> 8 & 0x1ff) as u16, ids_xor: bits as u8 };
+        Self { commit_epoch: bits >> 17, logs }
+    }
 }
 
 impl BlockHeader {
@@ -60,7 +101,7 @@ impl BlockHeader {
         to[48..50].copy_from_slice(&self.flush_blocks.to_le_bytes());
         to[50..52].copy_from_slice(&self.flush_index.to_le_bytes());
         to[52..56].copy_from_slice(&self.flush_bytes.to_le_bytes());
-        to[56..64].fill(0);
+        to[56..64].copy_from_slice(&self.part.to_bits().to_le_bytes());
     }
 
     /// Bytes of records in the block; the rest is padding.
@@ -90,6 +131,7 @@ impl BlockHeader {
             flush_blocks: u16_at(from, 48),
             flush_index: u16_at(from, 50),
             flush_bytes: u32_at(from, 52),
+            part: Part::from_bits(u64_at(from, 56)),
         };
         let Self { incarnation, epoch, number, stable, oldest, .. } = header;
         let counts = [incarnation.0, epoch.0, number.0, stable.0, oldest.0];

@@ -14,6 +14,7 @@ use super::format::{BLOCK_PAYLOAD_BYTES, COUNT_MAX, RECORD_HEADER_BYTES};
 use super::head::Head;
 use super::ids::{Incarnation, Position};
 use super::options::Options;
+use super::parts::Parts;
 use super::pool::{self, Pool};
 use super::read::{self, Scanned};
 use super::records::{Assembler, Record};
@@ -52,10 +53,15 @@ pub(super) fn dir_of(log: LogId) -> String {
     format!("log-{:04}", log.0)
 }
 
+/// The numbers of the segment files among the names in such a directory.
+pub(super) fn segment_numbers(names: &[String]) -> Vec<u32> {
+    names.iter().filter_map(|name| name.strip_prefix("segment-")?.parse().ok()).collect()
+}
+
 impl Wal {
     /// Opens the log, creating it when there is none: reads what is there, cuts what was torn, and begins a new
     /// incarnation durably. All entries that were not dropped are in memory then, in what it answers. The log must not be open
-    /// already, here or in another process.
+    /// already, here or in another process. If it may have [parts](Wal::begin_part), [`agree`](super::agree) comes first.
     ///
     /// # Errors
     /// See [`OpenError`]: nothing that counted is lost, and it may be tried again. Damaged records are no error:
@@ -67,8 +73,7 @@ impl Wal {
         options.check();
         let dir = dir_of(log);
         let names = list_or_create(disk, &dir).await?;
-        let numbers: Vec<u32> =
-            names.iter().filter_map(|name| name.strip_prefix("segment-")?.parse().ok()).collect();
+        let numbers = segment_numbers(&names);
         let is_new = numbers.is_empty() && !names.iter().any(|name| Pool::number(name).is_some());
         let mut head = match Head::read(disk, log, &dir).await? {
             Some(head) => head,
@@ -138,6 +143,7 @@ impl Wal {
             stable_block: chain.end,
             open: None,
             atomic: None,
+            parts: Parts::default(),
             closed: VecDeque::new(),
             flights: VecDeque::new(),
             spare_buffers: VecDeque::new(),

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use pinion_io::disk::BLOCK_BYTES;
 use pinion_io::planted;
 
-use super::format::{Block, BlockHeader};
+use super::format::{Block, BlockHeader, Part};
 use super::group::{LossMark, NO_FILE};
 use super::head::Head;
 use super::ids::{BlockNumber, Epoch};
@@ -39,6 +39,8 @@ pub(super) struct Chain {
     pub found: Vec<Found>,
     /// One past the last block of the last flush; above the beginning of every damage, and not below what was stable.
     pub end: BlockNumber,
+    /// Every block below was stable.
+    pub stable: BlockNumber,
     pub oldest: Epoch,
     /// Above every epoch that stands in any block.
     pub next_epoch: Epoch,
@@ -55,25 +57,25 @@ struct Walk<'a> {
     log: LogId,
     head: &'a Head,
     files: &'a [Scanned],
-    stable: BlockNumber,
     chain: Chain,
 }
 
 impl<'a> Walk<'a> {
     fn new(log: LogId, head: &'a Head, files: &'a [Scanned]) -> Self {
-        let chain = Chain { oldest: head.oldest, next_epoch: head.oldest, ..Chain::default() };
-        let mut walk = Self { log, head, files, stable: head.stable, chain };
+        let chain =
+            Chain { oldest: head.oldest, next_epoch: head.oldest, stable: head.stable, ..Chain::default() };
+        let mut walk = Self { log, head, files, chain };
         for header in files.iter().flat_map(|file| file.blocks.iter().filter_map(valid)) {
             if header.log == log {
                 walk.chain.next_epoch = walk.chain.next_epoch.max(Epoch(header.epoch.0 + 1));
             }
             if walk.counts(header) {
                 walk.chain.oldest = walk.chain.oldest.max(header.oldest);
-                walk.stable = walk.stable.max(header.stable);
+                walk.chain.stable = walk.chain.stable.max(header.stable);
             }
         }
         for life in head.lives.iter().filter(|life| life.end.0 != u64::MAX) {
-            walk.stable = walk.stable.max(life.end);
+            walk.chain.stable = walk.chain.stable.max(life.end);
         }
         walk
     }
@@ -117,7 +119,7 @@ impl<'a> Walk<'a> {
         });
         let Some((first, _)) = segments.first() else {
             let start = self.head.lives.last().map_or(BlockNumber(0), |life| life.start);
-            self.chain.end = start.max(self.stable);
+            self.chain.end = start.max(self.chain.stable);
             self.missing_end(start);
             self.damaged_start(start);
             return self.chain;
@@ -126,7 +128,7 @@ impl<'a> Walk<'a> {
         if first.epoch != self.chain.oldest {
             // Nothing at all was stable yet: the first segment may have been torn whole.
             if let [life] = self.head.lives[..]
-                && self.stable <= life.start
+                && self.chain.stable <= life.start
                 && !self.files.iter().any(has_damage)
             {
                 self.chain.end = life.start;
@@ -155,7 +157,7 @@ impl<'a> Walk<'a> {
                     used = index + 1;
                 }
                 Err(damage) => {
-                    let torn = at >= self.stable && damage.is_none();
+                    let torn = at >= self.chain.stable && damage.is_none();
                     if torn || planted::is("torn-acknowledged-cut") {
                         break;
                     }
@@ -164,7 +166,7 @@ impl<'a> Walk<'a> {
                     used = index + 1;
                     let Some((next, number)) = self.next_flush(&segments, index, at) else {
                         // A life that ended before it would leave the next open nothing to find it by.
-                        self.chain.end = at.plus(1).max(self.stable);
+                        self.chain.end = at.plus(1).max(self.chain.stable);
                         break;
                     };
                     (index, at) = (next, number);
@@ -180,7 +182,7 @@ impl<'a> Walk<'a> {
 
     /// No block counts: that is damage if some should.
     fn missing_end(&mut self, start: BlockNumber) {
-        if start < self.stable || self.head.lives.len() > 1 {
+        if start < self.chain.stable || self.head.lives.len() > 1 {
             self.chain.found.push(Found::Damage { damage: no_file(0, 0), start });
         }
     }
@@ -205,6 +207,7 @@ impl<'a> Walk<'a> {
                     flush_blocks: 0,
                     flush_index: 0,
                     flush_bytes: 0,
+                    part: Part::default(),
                 };
                 header.tag()
             })

@@ -13,6 +13,7 @@ mod damage;
 mod encryption;
 mod fetch;
 mod pacing;
+mod parts;
 mod recovery;
 mod space;
 

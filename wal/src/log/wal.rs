@@ -11,11 +11,12 @@ use super::batching::Batching;
 use super::buffer::FlushBuffer;
 use super::encryption::Encryption;
 use super::error::Poison;
-use super::format::{Fragment, RECORD_HEADER_BYTES, RecordHeader, RecordType};
+use super::format::{Fragment, Part, RECORD_HEADER_BYTES, RecordHeader, RecordType};
 use super::group::{GroupState, Groups, HardState, References};
 use super::head::Head;
 use super::ids::{Address, BlockNumber, Epoch, HomeEpoch, Incarnation, Position, Start};
 use super::options::Options;
+use super::parts::Parts;
 use crate::{GroupId, LogId, LogIndex, Term};
 
 /// A record is not split when less than this of it would fit.
@@ -72,6 +73,7 @@ pub struct Wal {
     pub(super) open: Option<Open>,
     /// Set between [`Wal::begin_atomic`] and [`Wal::end_atomic`]: the first block of the open flush.
     pub(super) atomic: Option<BlockNumber>,
+    pub(super) parts: Parts,
     pub(super) closed: VecDeque<Closed>,
     pub(super) flights: VecDeque<Flight>,
     pub(super) arena: Arena,
@@ -150,6 +152,7 @@ pub(super) struct Closed {
     pub epoch: Epoch,
     pub start: BlockNumber,
     pub last: Position,
+    pub part: Part,
 }
 
 /// A flush in flight.
@@ -157,6 +160,7 @@ pub(super) struct Flight {
     pub op: OpId,
     pub end: BlockNumber,
     pub last: Position,
+    pub part: Part,
     /// When it was submitted.
     pub since: Mono,
     pub done: bool,
@@ -485,7 +489,8 @@ impl Wal {
         let blocks = open.buffer.blocks() as u64;
         let start = self.next_block;
         self.next_block = start.plus(blocks);
-        self.closed.push_back(Closed { buffer: open.buffer, epoch: open.epoch, start, last: self.appended });
+        let (last, part) = (self.appended, self.parts.newest);
+        self.closed.push_back(Closed { buffer: open.buffer, epoch: open.epoch, start, last, part });
     }
 }
 

@@ -275,6 +275,15 @@ impl<C: Collector> Context<'_, C> {
         window.len = 0;
     }
 
+    /// Notes a batch of any core that arrives through a commit epoch.
+    pub(super) fn note_batch_of(&mut self, from: CoreId, flight: u32, begun: u64) {
+        if from == self.state.core {
+            self.state.executor.foreign.push((from, flight, true));
+            self.collector.mark(from, flight, Stage::Route, begun);
+        }
+        self.note_foreign(from, flight, true, begun);
+    }
+
     /// Notes a flight of another core when it is seen for the first time in this turn.
     fn note_foreign(&mut self, from: CoreId, flight: u32, writes: bool, begun: u64) {
         // A batch is the whole of its flight, so only reads can have been seen.

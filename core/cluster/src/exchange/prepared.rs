@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `window` | collects the windows of a turn, and sends their `Intend`s |
 //! | `deciding` | collects the votes, and commits or aborts |
+//! | `posting` | replaces those votes by a commit epoch, on a standalone node |
 //! | `resolving` | sends each resolve until its replies have arrived |
 //!
 //! The commands of a window that is dropped or aborted [go back](Collector::return_command) to their connection.
 
 mod deciding;
+mod posting;
 mod resolving;
 mod window;
 
@@ -28,7 +30,7 @@ pub use window::{WINDOW_BYTES_MAX, WindowWrite};
 use super::flight::{Flights, Recipient};
 use super::{Collector, Context};
 
-/// A round whose `Intend`s have left.
+/// A round that has left its origin.
 struct Round<W> {
     started: Timestamp,
     since: Mono,
@@ -164,6 +166,7 @@ impl<C: Collector> Context<'_, C> {
             self.close_window(link, timeout_ms);
             self.send_round(link, timeout_ms);
         }
+        self.follow_epochs(link, timeout_ms);
     }
 
     #[inline(never)]
@@ -173,11 +176,14 @@ impl<C: Collector> Context<'_, C> {
         self.rounds().shunned.retain(|(_, until)| now < *until);
         sent.retain(|id, round| {
             self.decide(id, round, timeout_ms);
-            if round.phase == Phase::Resolving {
+            if matches!(round.phase, Phase::Posted | Phase::Resolving) {
                 self.resolve(id, round, timeout_ms);
             }
             let has_ended = round.has_ended();
-            if has_ended && round.parts.iter().all(|part| part.delivery.is_executed()) {
+            if has_ended
+                && !self.owner.uses_epochs()
+                && round.parts.iter().all(|part| part.delivery.is_executed())
+            {
                 round.parts.iter().for_each(|part| link.forget(part.group, *id));
             }
             if has_ended {
@@ -212,9 +218,6 @@ impl<W> Round<W> {
     }
 
     fn next_deadline(&self) -> Option<Mono> {
-        match self.phase {
-            Phase::Resolving => self.parts.iter().filter_map(|part| part.delivery.due()).min(),
-            phase => phase.deadline(self.since),
-        }
+        self.parts.iter().filter_map(|part| part.delivery.due()).chain(self.phase.deadline(self.since)).min()
     }
 }

@@ -3,7 +3,7 @@
 use pinion_testkit::disk::Faults;
 
 use super::leadership::{keys_led, slow_disk, spread};
-use super::prepared::standalone;
+use super::prepared::{sole_member, standalone};
 use super::transactions::Scene;
 use super::*;
 
@@ -78,7 +78,10 @@ fn a_full_disk_leaves_no_key_of_a_single_node_locked() {
 #[test]
 fn a_start_on_a_full_disk_ends_the_transactions_that_a_crash_has_left() {
     for (seed, writes) in (175..191).zip(WRITES.iter().cycle()) {
-        let mut scene = standalone(NodeOptions::small(2, 4, seed));
+        let options = NodeOptions::small(2, 4, seed);
+        // A standalone node prepares no pipeline.
+        let mut scene =
+            if writes.starts_with("MULTI") { standalone(options) } else { sole_member(options, [0, 1, 1]) };
         slow_disk(&mut scene.cluster, 0, 20);
         scene.send(0, &writes.replace('%', "x"));
         let is_open = |_| {

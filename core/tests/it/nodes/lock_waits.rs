@@ -2,13 +2,15 @@
 
 use super::leadership::{keys_led, slow_disk, spread};
 use super::order::pipeline;
+use super::prepared::sole_member;
 use super::shipping::{send_on, single_node};
 use super::transactions::Scene;
 use super::*;
 
 const LOCKED_MILLIS: u64 = 700;
-/// The first holds intents on keys 0 and 1, and the second holds locks.
-const HOLDERS: [&str; 2] = ["MSET @0 1 @1 1", "MSETNX @0 1 @1 1"];
+/// Both hold keys 0 and 1. Only members have intents.
+const LOCKS: &str = "MSETNX @0 1 @1 1";
+const INTENTS: &str = "MSET @0 1 @1 1";
 
 /// Key 0 is locked until the returned time. The clients use core 0 of node 0.
 fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_io::Mono) {
@@ -42,11 +44,11 @@ fn check_bystanders(scene: &mut Scene, unlocked_at: pinion_io::Mono) {
 
 #[test]
 fn other_clients_of_a_single_node_go_on() {
-    for (owner, holder) in [0, 1].into_iter().flat_map(|owner| HOLDERS.map(|holder| (owner, holder))) {
+    for owner in [0, 1] {
         let mut scene = single_node(440, 3, [owner, 2, 1 - owner]);
         scene.cluster.node_mut(0).expect("the node runs").pause(2, LOCKED_MILLIS);
         let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
-        send_on(&mut scene, 1, holder);
+        send_on(&mut scene, 1, LOCKS);
         scene.pass(20);
         check_bystanders(&mut scene, unlocked_at);
     }
@@ -54,7 +56,9 @@ fn other_clients_of_a_single_node_go_on() {
 
 #[test]
 fn other_clients_of_a_member_go_on() {
-    for (leader, holder) in [0, 1].into_iter().flat_map(|leader| HOLDERS.map(|holder| (leader, holder))) {
+    for (leader, holder) in
+        [0, 1].into_iter().flat_map(|leader| [INTENTS, LOCKS].map(|holder| (leader, holder)))
+    {
         let mut cluster = spread(441);
         let keys = [leader, 2, 1 - leader].map(|node| keys_led(&mut cluster, node).remove(0));
         let mut scene = Scene::of(cluster, keys);
@@ -70,7 +74,7 @@ fn other_clients_of_a_member_go_on() {
 fn a_scan_keeps_its_place() {
     let mut scene = single_node(442, 3, [0, 2, 1]);
     scene.cluster.node_mut(0).unwrap().pause(2, LOCKED_MILLIS);
-    send_on(&mut scene, 1, "MSET @0 1 @1 1");
+    send_on(&mut scene, 1, LOCKS);
     scene.pass(20);
     let scanner = scene.send(0, "DBSIZE");
     assert!(scene.replies(scanner).unwrap().starts_with(':'));
@@ -79,8 +83,8 @@ fn a_scan_keeps_its_place() {
 
 #[test]
 fn a_waiting_scan_holds_back_no_write() {
-    for holder in HOLDERS {
-        let mut scene = single_node(443, 3, [0, 2, 1]);
+    let member = sole_member(NodeOptions::small(3, 6, seed(443)), [0, 2, 1]);
+    for (mut scene, holder) in [(member, INTENTS), (single_node(443, 3, [0, 2, 1]), LOCKS)] {
         scene.cluster.node_mut(0).unwrap().pause(2, LOCKED_MILLIS);
         let unlocked_at = scene.cluster.now().plus_millis(LOCKED_MILLIS);
         send_on(&mut scene, 1, holder);

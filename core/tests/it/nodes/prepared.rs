@@ -29,6 +29,24 @@ pub fn standalone(options: NodeOptions) -> Scene {
     Scene::of(cluster, [0, 1, 2].map(key_of))
 }
 
+/// A cluster of one node, which uses prepared commands, and keys of these cores.
+pub fn sole_member(options: NodeOptions, cores: [u16; 3]) -> Scene {
+    let mut cluster = Cluster::start(vec![options]);
+    cluster.run_until(3_000, |_| false);
+    let (routes, mut used) = (Routes::of(groups(&mut cluster, 0).layout()), Vec::new());
+    let key_of = |core| {
+        let is_new = |key: &String| {
+            let route = routes.of_key(&Key::new(key.as_bytes()));
+            route.core.0 == core && !used.contains(&route) && {
+                used.push(route);
+                true
+            }
+        };
+        (0..200).map(|key| key.to_string()).find(is_new).expect("the core has enough groups")
+    };
+    Scene::of(cluster, cores.map(key_of))
+}
+
 pub fn counted(scene: &Scene, counter: fn(&Counters) -> u64) -> u64 {
     scene.cluster.node(0).expect("it runs").machines().map(|core| counter(core.counted())).sum()
 }
@@ -70,15 +88,14 @@ fn a_window_within_one_group_needs_no_round() {
 /// D1: plain SETs are answered before any group has executed them.
 #[test]
 fn acknowledged_sets_outlast_all_nodes_without_a_resolve() {
-    for (mut scene, nodes) in [(Scene::new(442), 3), (two_cores(442), 1)] {
-        (0..nodes).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
-        assert_eq!(scene.ask(0, "SET @1 a, SET @0 b, SET @2 c"), "+OK +OK +OK");
-        assert_eq!(prepared(&mut scene), 3);
-        (0..nodes).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
-        (0..nodes).for_each(|node| scene.cluster.restart_on(node, 1));
-        assert!(scene.cluster.run_until(MILLIS, |cluster| cluster.serves()));
-        assert_eq!(scene.ask(0, "GET @2, GET @0, GET @1"), "c b a");
-    }
+    let mut scene = Scene::new(442);
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
+    assert_eq!(scene.ask(0, "SET @1 a, SET @0 b, SET @2 c"), "+OK +OK +OK");
+    assert_eq!(prepared(&mut scene), 3);
+    (0..3).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
+    (0..3).for_each(|node| scene.cluster.restart_on(node, 1));
+    assert!(scene.cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    assert_eq!(scene.ask(0, "GET @2, GET @0, GET @1"), "c b a");
 }
 
 /// T15

@@ -65,15 +65,14 @@ fn a_block_whose_commands_could_affect_each_other_runs_as_a_job() {
 /// D1
 #[test]
 fn an_acknowledged_mset_outlasts_all_nodes_without_a_resolve() {
-    for (mut scene, nodes) in [(Scene::new(463), 3), (two_cores(463), 1)] {
-        (0..nodes).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
-        assert_eq!(scene.ask(0, "MSET @1 a @0 b @2 c"), "+OK");
-        assert_eq!((prepared(&mut scene), rounds_and_transactions(&scene)), (3, [1, 0]));
-        (0..nodes).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
-        (0..nodes).for_each(|node| scene.cluster.restart_on(node, 1));
-        assert!(scene.cluster.run_until(MILLIS, |cluster| cluster.serves()));
-        assert_eq!(scene.ask(0, "MGET @2 @0 @1"), "*3 c b a");
-    }
+    let mut scene = Scene::new(463);
+    (0..3).for_each(|node| slow_disk(&mut scene.cluster, node, 20));
+    assert_eq!(scene.ask(0, "MSET @1 a @0 b @2 c"), "+OK");
+    assert_eq!((prepared(&mut scene), rounds_and_transactions(&scene)), (3, [1, 0]));
+    (0..3).for_each(|node| scene.cluster.crash(node, Pattern::Nothing));
+    (0..3).for_each(|node| scene.cluster.restart_on(node, 1));
+    assert!(scene.cluster.run_until(MILLIS, |cluster| cluster.serves()));
+    assert_eq!(scene.ask(0, "MGET @2 @0 @1"), "*3 c b a");
 }
 
 /// T11: a group may apply a batch over several turns, and only intents hide that from readers.

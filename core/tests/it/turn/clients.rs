@@ -238,6 +238,8 @@ fn monitors_see_what_clients_of_all_cores_send() {
     }
     expect(&mut host, one, &words("SET k v"), "+OK\r\n");
     expect(&mut host, two, &words("GET k"), "$1\r\nv\r\n");
+    // The messages of two cores to a monitor may overtake each other.
+    host.run_until(1, |_| false);
     expect(&mut host, three, &request(&[b"AUTH", b"default", b"open sesame"]), "+OK\r\n");
     expect(&mut host, three, &words("CONFIG SET requirepass x"), "+OK\r\n");
     expect(&mut host, three, &words("SET k v EX 0"), "-ERR invalid expire time in 'set' command\r\n");

@@ -17,7 +17,7 @@ use pinion_lsm::Timestamp;
 use pinion_state::members::Level;
 use pinion_state::operation::Encode;
 use pinion_state::operation::transaction::Intend;
-use pinion_state::transaction::round::{self, KEY_BYTES, RoundRecord, Vote, Windows};
+use pinion_state::transaction::round::{self, KEY_BYTES, RoundRecord, Vote};
 use pinion_state::transaction::{LockStatus, RECORD_KEYSPACE, RecordState, TransactionId};
 use pinion_state::{BatchBuf, BatchBuilder, Identity, Replies, ReplyError};
 use pinion_wal::LogIndex;
@@ -166,6 +166,10 @@ impl Gate {
 }
 
 impl Group {
+    pub const fn has_intents(&self) -> bool {
+        !self.gate.intents.is_empty()
+    }
+
     /// Takes the `Intend` in a batch. Returns another batch to log in its place if it drops windows.
     pub(super) fn take_intend(
         &mut self,
@@ -189,16 +193,13 @@ impl Group {
         {
             return Err(ReplyError::Overloaded);
         }
-        let keys = intend.keys.as_chunks::<KEY_BYTES>().0.iter();
-        let keys = keys.map(|&[position @ .., window]| (u64::from_le_bytes(position), window));
-        let mut vote = Vote::default();
+        let keys = intend.keys.as_chunks::<KEY_BYTES>().0;
         let locked = locks.iter().filter(|_| !planted::is("intent-ignores-lock")).map(|lock| &lock.keys);
         let stuck = gate.intents.iter().filter(|intent| intent.since.plus_millis(STUCK_INTENT_MS) <= now);
-        for held in locked.chain(stuck.map(|intent| &intent.keys)) {
-            for (_, window) in keys.clone().filter(|(position, _)| held.overlaps(&KeySet::One(*position))) {
-                vote.dropped |= 1 << (u32::from(window) % Windows::BITS);
-            }
-        }
+        let held = locked.chain(stuck.map(|intent| &intent.keys));
+        let vote =
+            Vote { dropped: held.fold(0, |all, held| all | held.windows_among(keys)), ..Vote::default() };
+        let keys = keys.iter().map(|&[position @ .., window]| (u64::from_le_bytes(position), window));
         let mut positions = KeySet::with_capacity(keys.len());
         keys.filter(|(_, window)| !vote.drops(*window)).for_each(|(position, _)| positions.insert(position));
         self.track_writes();

@@ -49,13 +49,15 @@ impl Group {
             || self.gate.has_intent_on(&key) && !planted::is("read-passes-intent")
     }
 
-    /// Takes a batch whose keys are not [claimed](Group::is_claimed), ahead of those that the gate holds.
+    /// Takes a batch ahead of the requests that wait. No granted lock may have one of its keys.
     pub fn submit_unclaimed(&mut self, batch: BatchBuf, now: Mono) {
         let keys = (!self.gate.is_open).then(|| KeySet::of_entry(batch.as_bytes()));
         self.enqueue(batch, now);
         if let Some(keys) = keys {
             let stage = Stage::Logged { batch: self.last_batch(), index: LogIndex(0) };
-            self.gate.push(Claim::new(keys, false, None, stage));
+            let claim = Claim::new(keys, false, None, stage);
+            let lock = self.gate.claims.iter().position(|other| claim.conflicts(other));
+            self.gate.claims.insert(lock.unwrap_or(self.gate.claims.len()), claim);
         }
     }
 
@@ -86,7 +88,11 @@ impl Group {
             && self.machine.apply.state().owns(ScanPosition(position).slot())
             && self.may_read(moment.mono)
             && self.knows_enough(moment.mono, moment);
-        self.renew(id, moment.mono).filter(|claim| is_free && claim.loan.is_some())?.keys.merge(key);
+        self.renew(id, moment.mono).filter(|claim| is_free && claim.loan.is_some())?;
+        let posted = self.post_keys(&key, moment);
+        let claim = self.renew(id, moment.mono).filter(|_| !moment.may_have_unlogged_part())?;
+        claim.keys.merge(key);
+        claim.posted.extend(posted);
         self.load.reads += 1;
         Some(self.latest_time_ms(time_ms))
     }

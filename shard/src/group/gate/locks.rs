@@ -269,7 +269,7 @@ impl Group {
     }
 
     /// Grants a lock that no earlier claim conflicts with. Returns whether its claim stays, or
-    /// `None` if it must wait for the lease or the oracle.
+    /// `None` if it must wait for the lease, the oracle or a commit epoch.
     pub(super) fn grant(
         &mut self,
         request: Request,
@@ -294,6 +294,9 @@ impl Group {
             moment.fetched.want(1);
             return None;
         }
+        if moment.may_have_unlogged_part() {
+            return None;
+        }
         let (timestamp, issued_ms) = match request.wants_timestamp {
             true => self.take_stamps(moment, 1, request.since).ok()?,
             false => (Timestamp::ZERO, 0),
@@ -315,6 +318,7 @@ impl Group {
         claim.stage = Stage::Granted { until: moment.mono.plus_millis(lease_ms), lease_ms };
         let Some(holder) = holder else { return Some(true) };
         holder.keys.merge(std::mem::take(&mut claim.keys));
+        holder.posted.append(&mut claim.posted);
         holder.follows_steps |= claim.follows_steps;
         Some(false)
     }

@@ -51,7 +51,11 @@ impl Group {
         let is_own =
             |claim: &Claim| claim.owner == Some(OWNER) && matches!(claim.stage, Stage::Granted { .. });
         let Some(at) = self.gate.claims.iter().position(is_own) else { return false };
-        let is_first = at == 0 && self.gate.intents.is_empty() || planted::is("prepare-left-behind");
+        if self.gate.claims[at].posted.is_empty() {
+            self.gate.claims[at].posted = Vec::from_iter(self.post_keys(&KeySet::All, moment));
+        }
+        let is_first = at == 0 && self.gate.intents.is_empty() && !moment.may_have_unlogged_part()
+            || planted::is("prepare-left-behind");
         let is_quiet = self.pending.is_empty() && self.proposed.is_empty() && self.waiting.is_empty();
         if !(is_first && is_quiet && self.gate.is_restored && self.node.takes_proposals()) {
             return false;

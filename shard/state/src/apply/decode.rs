@@ -12,7 +12,7 @@ use crate::command::execute::Env;
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Operation, Program};
 use crate::replicated::rounds::Vote;
-use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo, Role};
+use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo};
 
 /// An entry that is being decoded.
 pub(super) struct Reading {
@@ -181,7 +181,7 @@ impl Reading {
             to: (self.answer && kind.is_answered()).then(|| header.origin.reply_to(index)),
             late: header.deadline_ms != 0
                 && header.stamp.time_ms > header.deadline_ms
-                && Identity::read(&self.data[self.batch_at..]).is_none_or(|it| it.role != Role::Round),
+                && Identity::read(&self.data[self.batch_at..]).is_none_or(|it| !it.role.is_of_round()),
             is_displaced: self.is_displaced,
             is_reported: self.is_reported,
             is_identified: header.client_id != 0,

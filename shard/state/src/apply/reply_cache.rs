@@ -129,6 +129,12 @@ impl ReplyCache {
                 Verdict::Execute
             }
             Role::Round => Verdict::Recall,
+            Role::Committed => {
+                if item.number == 0 {
+                    store.state.sessions.prolong(&identity, item.env.time_ms);
+                }
+                Verdict::Execute
+            }
             _ => store.state.sessions.judge(&identity, base, item.env.time_ms),
         };
         match (verdict, item.to) {
@@ -199,7 +205,7 @@ impl ReplyCache {
         }
         let (session, earlier) = (identity.session, identity.number.saturating_sub(identity.distance.into()));
         let received = match identity.role {
-            Role::Writes | Role::Round => (session, false, 0)..(session, false, earlier),
+            Role::Writes | Role::Round | Role::Committed => (session, false, 0)..(session, false, earlier),
             Role::Attempt if identity.distance > 0 => (session, true, earlier)..(session, true, earlier + 1),
             Role::Attempt | Role::Inquiry => return,
         };

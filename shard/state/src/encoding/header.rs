@@ -277,7 +277,7 @@ impl Header {
         known("exec level", header.exec_level.into(), 1..=EXEC_LEVEL.into())?;
         known("flags", header.flags.into(), 0..=0)?;
         known("key id", header.key_id.into(), 0..=0)?;
-        known("role", get!(bytes, role).into(), 0..=crate::Role::Round as u64)?;
+        known("role", get!(bytes, role).into(), 0..=crate::Role::Committed as u64)?;
         Ok(header)
     }
 

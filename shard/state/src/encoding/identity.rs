@@ -15,13 +15,24 @@ pub enum Role {
     Inquiry,
     /// The part of a [round](crate::transaction::round). The group executes it if it has prepared that round.
     Round,
+    /// The part of a round in a commit epoch. It is logged only once, so the group always executes it. A copy with the
+    /// role [`Role::Round`] repeats its replies.
+    Committed,
 }
 
 impl Role {
     /// The role with this code, if there is one.
     #[must_use]
     pub fn decode(code: u8) -> Option<Self> {
-        [Self::Writes, Self::Attempt, Self::Inquiry, Self::Round].get(usize::from(code)).copied()
+        [Self::Writes, Self::Attempt, Self::Inquiry, Self::Round, Self::Committed]
+            .get(usize::from(code))
+            .copied()
+    }
+
+    /// Whether the batch is a part of a round, which no group may refuse.
+    #[must_use]
+    pub const fn is_of_round(self) -> bool {
+        matches!(self, Self::Round | Self::Committed)
     }
 }
 

@@ -94,7 +94,7 @@ impl Sessions {
             Role::Attempt if number <= session.fenced => return Verdict::Refuse(ReplyError::TryAgain),
             Role::Attempt => session.attempted = session.attempted.max(number),
             Role::Inquiry => session.fenced = session.fenced.max(number),
-            Role::Round => unreachable!("the record of a round decides about its batch"),
+            Role::Round | Role::Committed => unreachable!("a round has no order within its session"),
         }
         session.deadline_ms = session.deadline_ms.max(deadline_ms);
         if self.by_id.insert(id, session).is_none() {

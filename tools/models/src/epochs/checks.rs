@@ -120,6 +120,10 @@ fn with_damage(bounds: Epochs) -> Epochs {
     Epochs { has_damage: true, ..with_crashes(bounds) }
 }
 
+fn with_loose_parts(bounds: Epochs) -> Epochs {
+    Epochs { has_loose_parts: true, ..with_crashes(bounds) }
+}
+
 fn with_ceiling(bounds: Epochs) -> Epochs {
     Epochs { has_ceiling: true, ..bounds }
 }
@@ -146,7 +150,7 @@ fn two_windows_and_a_transaction() {
 #[test]
 fn two_reads_and_a_lone_write() {
     let others = [(Way::Lone, "", "a"), (Way::Lone, "a", ""), (Way::Lone, "b", "")];
-    assert_correct(with_crashes(writer_and(&others)), &[HOLDS_LONE, CUTS]);
+    assert_correct(with_loose_parts(writer_and(&others)), &[HOLDS_LONE, CUTS]);
 }
 
 #[test]
@@ -162,12 +166,12 @@ fn a_lone_write_is_copied_forward() {
 #[test]
 fn a_destroyed_log() {
     assert_correct(with_damage(with_trims(writer_and(&[(Way::Lone, "", "a")]))), &[SURVIVES, HOLDS_LONE]);
-    assert_correct(with_damage(three_cores()), &[SURVIVES]);
+    assert_correct(with_damage(with_loose_parts(three_cores())), &[SURVIVES]);
 }
 
 #[test]
 fn timestamps_run_out() {
-    assert_correct(with_ceiling(with_crashes(writer_and(&[WRITER]))), &[HOLDS_CEILING]);
+    assert_correct(with_ceiling(with_loose_parts(writer_and(&[WRITER]))), &[HOLDS_CEILING]);
 }
 
 #[test]
@@ -179,22 +183,22 @@ fn each_broken_variant_violates_its_invariant() {
         (Bug::EpochWaitsForClaim, transaction(), CAN_FINISH),
         (Bug::LockPassesBoard, transaction(), ORDERED),
         (Bug::EpochsOverlap, with_crashes(three_cores()), ATOMIC),
-        (Bug::StampedWhenLogged, with_ceiling(writer_and(&[])), CAN_FINISH),
-        (Bug::LaterStampFirst, lone_write(), CAN_FINISH),
+        (Bug::StampsNotReserved, with_ceiling(writer_and(&[])), CAN_FINISH),
         (Bug::OwnOrder, rivals(), ORDERED),
-        (Bug::PartJoinsFlush, with_crashes(lone_write()), DURABLE),
-        (Bug::PartSpansFlushes, alone(), ATOMIC),
+        (Bug::FirstFlushCounts, with_loose_parts(two_reads()), DURABLE),
         (Bug::AppliedBeforeRelease, with_crashes(two_reads()), DURABLE),
+        (Bug::EarlierRecordPasses, with_loose_parts(lone_write()), DURABLE),
         (Bug::LaterRecordPasses, with_crashes(lone_write()), DURABLE),
-        (Bug::ReadPassesHeldWrite, two_reads(), ORDERED),
-        (Bug::TrimLosesNote, with_trims(writer_and(&[])), DURABLE),
-        (Bug::TrimTrustsHeldNote, with_trims(rivals()), DURABLE),
+        (Bug::ReadMissesRelease, two_reads(), ORDERED),
+        (Bug::PartNotRepeated, with_trims(writer_and(&[])), DURABLE),
         (Bug::TrimTrustsHeldCopy, copied_write(), DURABLE),
         (Bug::NothingCut, alone(), ATOMIC),
         (Bug::JudgedBeforeSync, alone(), ATOMIC),
         (Bug::LostLogLacksEpoch, with_damage(lone_write()), DURABLE),
         (Bug::OldDamageCounts, with_damage(alone()), ATOMIC),
-        (Bug::ReplacedBeforeNote, with_damage(lone_write()), DURABLE),
+        (Bug::AnyDamageCounts, with_damage(three_cores()), ATOMIC),
+        (Bug::CutBeforeMark, with_crashes(three_cores()), DURABLE),
+        (Bug::OpenedBeforeMark, alone(), DURABLE),
     ] {
         assert_violates(Epochs { bug: Some(bug), ..bounds }, bug, invariant);
     }

@@ -1,24 +1,36 @@
 //! Applies and trims the log of one core.
 
-use super::{Bug, Ceiling, Core, Epochs, Record, State};
+use super::{Bug, Ceiling, Core, Epoch, Epochs, Record, State};
 use crate::set::Set;
 
 impl Core {
     pub(super) fn append(&mut self, record: Record) {
-        self.log.push(Record { note: self.heard, ..record });
+        let epoch = self.newest();
+        let shows_release = epoch.is_some_and(|epoch| epoch.number <= self.heard);
+        self.log.push(Record { epoch, shows_release, ..record });
     }
 
     pub(super) fn is_held(&self, record: &Record) -> bool {
         record.epoch.is_some_and(|epoch| epoch.number > self.heard)
     }
 
-    pub(super) fn note(&self) -> u8 {
-        self.log.last().map_or(0, |record| record.note)
+    pub(super) fn newest(&self) -> Option<Epoch> {
+        self.log.last()?.epoch
+    }
+
+    /// The epoch of the newest part, unless the log shows its release.
+    pub(super) fn doubt(&self) -> Option<Epoch> {
+        self.log.last().filter(|last| !last.shows_release)?.epoch
+    }
+
+    /// Whether it can drop its first record. A later one must be stable.
+    pub(super) fn may_trim(&self) -> bool {
+        self.log.get(1).is_some_and(|second| second.is_applied)
     }
 
     /// The writes of the first record, if they are lone and applied.
     pub(super) fn oldest_lone_writes(&self) -> Set {
-        let first = self.log.first().filter(|record| record.is_applied && record.epoch.is_none());
+        let first = self.log.first().filter(|record| record.is_applied && !record.has_piece);
         Set::of(first.into_iter().flat_map(|record| record.windows.iter().copied()))
     }
 
@@ -41,7 +53,11 @@ impl Epochs {
     /// The record that a core can apply.
     pub(super) fn next_record(&self, state: &State, core: usize) -> Option<usize> {
         let own @ Core { log, synced, .. } = &state.cores[core];
-        let is_free = |at: &usize| !own.is_held(&log[*at]) || self.has(Bug::AppliedBeforeRelease);
+        let is_free = |at: &usize| {
+            !own.is_held(&log[*at])
+                || self.has(Bug::AppliedBeforeRelease)
+                || self.has(Bug::LaterRecordPasses) && !log[*at].has_piece
+        };
         let mut unapplied = (0..*synced).filter(|at| !log[*at].is_applied);
         if self.has(Bug::LaterRecordPasses) {
             unapplied.find(is_free)
@@ -66,15 +82,6 @@ impl Epochs {
         }
     }
 
-    /// Whether a log can drop its first record. Another one must keep the note.
-    pub(super) fn may_trim(&self, own: &Core) -> bool {
-        let Some(first) = own.log.first().filter(|record| record.is_applied) else { return false };
-        let needed = first.epoch.map_or(first.note, |epoch| epoch.number);
-        let is_kept = |record: &&Record| record.is_applied || self.has(Bug::TrimTrustsHeldNote);
-        own.log[1..own.synced].iter().filter(is_kept).any(|record| record.note >= needed)
-            || self.has(Bug::TrimLosesNote)
-    }
-
     /// The tables take the writes of the first record, unless a later one has their copies.
     pub(super) fn trim(&self, state: &mut State, core: usize) {
         let own = &mut state.cores[core];
@@ -82,6 +89,9 @@ impl Epochs {
             |at: usize| own.log[at].is_applied || at < own.synced && self.has(Bug::TrimTrustsHeldCopy);
         let (copied, first) = (own.copies(is_kept), own.log.remove(0));
         own.synced -= 1;
+        if self.has(Bug::PartNotRepeated) && !own.log.iter().any(|record| record.has_piece) {
+            own.log.iter_mut().for_each(|record| record.epoch = None);
+        }
         let windows = Set::of(first.windows).filter(|window| !copied.has(window));
         self.add_writes(&mut state.trimmed, windows.or(first.copies), core);
     }

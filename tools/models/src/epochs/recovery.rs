@@ -3,14 +3,13 @@
 //! | rule | broken variants |
 //! |---|---|
 //! | recovery first syncs all logs, because a killed process leaves records that are not durable | `JudgedBeforeSync` |
-//! | if no log has noted the newest epoch, and one lacks its part, the others are cut before theirs | `NothingCut` |
-//! | a destroyed log counts as having its part, but only until it is replaced | `LostLogLacksEpoch`, `OldDamageCounts` |
-//! | the logs note a kept epoch before one of them is replaced | `ReplacedBeforeNote` |
+//! | if no log shows the release of the newest epoch, and one lacks its part, the others are cut before theirs | `NothingCut` |
+//! | a destroyed log counts as having its own part, but only until it is replaced | `LostLogLacksEpoch`, `AnyDamageCounts`, `OldDamageCounts` |
+//! | a log that is cut or opened forgets its parts, so all parts that stay are first marked as released | `CutBeforeMark`, `OpenedBeforeMark` |
 //!
-//! A change of the number of cores also replaces logs. Damage that spares a part of a log is not modelled.
-//! Recovery keeps nothing in memory between its steps.
+//! Damage that spares a part of a log is not modelled. Recovery keeps nothing in memory between its steps.
 
-use super::{Board, Bug, Ceiling, Core, Epoch, Epochs, Record, State};
+use super::{Board, Bug, Ceiling, Core, Epoch, Epochs, State};
 use crate::history::Status;
 use crate::set::Set;
 
@@ -21,8 +20,8 @@ pub enum Step {
     Destroy { core: usize },
     Sync { core: usize },
     Cut { core: usize },
-    Note { core: usize },
-    Replace { core: usize },
+    Mark { core: usize },
+    Open { core: usize },
     Serve,
 }
 
@@ -33,25 +32,23 @@ impl Step {
 }
 
 impl Core {
-    fn position_of(&self, epoch: Epoch) -> Option<usize> {
-        self.log.iter().position(|record| record.epoch == Some(epoch))
+    fn has_all_of(&self, epoch: Epoch) -> bool {
+        self.log.last().is_some_and(|last| last.epoch == Some(epoch) && !last.is_continued)
+    }
+
+    fn forget_parts(&mut self) {
+        for record in &mut self.log {
+            (record.epoch, record.has_piece, record.is_continued, record.shows_release) =
+                (None, false, false, false);
+        }
     }
 }
 
 impl State {
-    fn noted(&self) -> u8 {
-        self.cores.iter().map(Core::note).max().unwrap_or(0)
-    }
-
-    /// The newest epoch, unless a log has noted its release.
-    pub(super) fn epoch_in_doubt(&self) -> Option<Epoch> {
-        let epochs = self.cores.iter().flat_map(|core| &core.log).filter_map(|record| record.epoch);
-        epochs.max_by_key(|epoch| epoch.number).filter(|epoch| epoch.number > self.noted())
-    }
-
-    /// The newest epoch that the logs have or have noted.
-    fn newest(&self) -> u8 {
-        self.epoch_in_doubt().map_or(self.noted(), |epoch| epoch.number)
+    /// The newest epoch, unless a log shows its release.
+    fn epoch_in_doubt(&self) -> Option<Epoch> {
+        let newest = self.cores.iter().filter_map(Core::newest).max_by_key(|epoch| epoch.number);
+        newest.filter(|_| self.cores.iter().all(|own| own.newest() != newest || own.doubt().is_some()))
     }
 
     fn crash(&mut self) {
@@ -73,9 +70,10 @@ impl Epochs {
         let is_excused = |core: usize| match self.bug {
             Some(Bug::LostLogLacksEpoch) => false,
             Some(Bug::OldDamageCounts) => state.lost.has(core),
+            Some(Bug::AnyDamageCounts) => state.cores.iter().any(|own| own.is_damaged),
             _ => state.cores[core].is_damaged,
         };
-        let lacks = |core: usize, epoch| state.cores[core].position_of(epoch).is_none() && !is_excused(core);
+        let lacks = |core: usize, epoch| !state.cores[core].has_all_of(epoch) && !is_excused(core);
         let is_incomplete = |epoch: &Epoch| epoch.cores.iter().any(|core| lacks(core, *epoch));
         state.epoch_in_doubt().filter(is_incomplete).filter(|_| !self.has(Bug::NothingCut))
     }
@@ -86,16 +84,17 @@ impl Epochs {
             Vec::from_iter(self.all_cores().filter(|core| is_due(&state.cores[core])).iter().map(step))
         };
         let incomplete = self.incomplete_epoch(state);
-        let has_part = |own: &Core| incomplete.is_some_and(|epoch| own.position_of(epoch).is_some());
+        let is_cut = |own: &Core| incomplete.is_some() && own.newest() == incomplete;
         let mut phases = [
             steps(&|own| own.synced < own.log.len(), |core| Step::Sync { core }),
-            steps(&has_part, |core| Step::Cut { core }),
-            steps(&|own| !own.is_damaged && own.note() < state.newest(), |core| Step::Note { core }),
-            steps(&|own| own.is_damaged, |core| Step::Replace { core }),
+            steps(&|own| own.doubt().is_some() && !is_cut(own), |core| Step::Mark { core }),
+            steps(&is_cut, |core| Step::Cut { core }),
+            steps(&|own| own.is_damaged || own.newest().is_some(), |core| Step::Open { core }),
         ];
         match self.bug {
             Some(Bug::JudgedBeforeSync) => phases.rotate_left(1),
-            Some(Bug::ReplacedBeforeNote) => phases.swap(2, 3),
+            Some(Bug::CutBeforeMark) => phases.swap(1, 2),
+            Some(Bug::OpenedBeforeMark) => phases[1..].rotate_left(1),
             _ => {}
         }
         phases.into_iter().find(|steps| !steps.is_empty()).unwrap_or_else(|| vec![Step::Serve])
@@ -127,29 +126,31 @@ impl Epochs {
             }
             Step::Sync { core } => state.cores[core].synced = state.cores[core].log.len(),
             Step::Cut { core } => {
-                let (epoch, own) = (self.incomplete_epoch(state), &mut state.cores[core]);
-                let part = epoch.and_then(|epoch| own.position_of(epoch)).expect("the step is enabled");
+                let own = &mut state.cores[core];
+                let part =
+                    own.log.iter().position(|it| it.epoch == own.newest()).expect("the step is enabled");
                 own.synced = part.saturating_sub(own.log[part].joins_flush.into());
                 own.log.truncate(own.synced);
+                own.forget_parts();
             }
-            Step::Note { core } => {
-                let (note, own) = (state.newest(), &mut state.cores[core]);
-                own.log.push(Record { note, ..Record::default() });
-                own.synced = own.log.len();
+            Step::Mark { core } => {
+                state.cores[core].log.last_mut().expect("it has a part").shows_release = true
             }
-            Step::Replace { core } => state.cores[core].is_damaged = false,
+            Step::Open { core } => {
+                state.cores[core].is_damaged = false;
+                state.cores[core].forget_parts();
+            }
             Step::Serve => self.serve(state),
         }
     }
 
     /// Replays the logs.
     fn serve(&self, state: &mut State) {
-        (state.is_recovering, state.board.released, state.values) = (false, state.newest(), state.trimmed);
+        (state.is_recovering, state.values) = (false, state.trimmed);
         if state.ceiling == Ceiling::Reached {
             state.ceiling = Ceiling::Raised;
         }
         for core in self.all_cores().iter() {
-            state.cores[core].heard = state.board.released;
             self.add_writes(&mut state.values, state.cores[core].copies(|_| true), core);
             (0..state.cores[core].log.len()).for_each(|record| self.apply(state, core, record));
         }

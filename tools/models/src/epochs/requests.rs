@@ -27,28 +27,16 @@ impl Epochs {
     pub(super) fn may_run_lone(&self, state: &State, window: usize, core: usize) -> bool {
         let own = &state.cores[core];
         let is_read = self.windows[window].1.writes.is_empty();
-        let awaited = match own.log.iter().position(|record| own.is_held(record)) {
-            Some(held) if self.has(Bug::ReadPassesHeldWrite) => held.min(own.synced),
-            _ => own.synced,
-        };
-        self.may_commit(state, window)
-            && !(self.meets(window, core, own.claims)
-                || is_read && self.meets(window, core, own.unapplied(awaited)))
-    }
-
-    fn may_commit(&self, state: &State, window: usize) -> bool {
-        self.cores_of(self.windows[window].1.writes).iter().all(|core| self.may_stamp(state, core))
+        let stable = own.log[..own.synced].iter().take_while(|record| !own.is_held(record)).count();
+        let has_looked = own.heard == state.board.released || self.has(Bug::ReadMissesRelease);
+        !self.meets(window, core, own.claims)
+            && (!is_read || has_looked && !self.meets(window, core, own.unapplied(stable)))
     }
 
     /// Logs the write of a lone window or a transaction, or answers a read.
     pub(super) fn commit(&self, state: &mut State, window: usize) {
         match self.cores_of(self.windows[window].1.writes).iter().next() {
-            Some(core) => {
-                if let Some(at) = state.next_part(core) {
-                    state.board.closed[at].overtaken = state.board.closed[at].overtaken.with(core);
-                }
-                state.cores[core].append(Record { windows: vec![window], ..Record::default() });
-            }
+            Some(core) => state.cores[core].append(Record { windows: vec![window], ..Record::default() }),
             None => {
                 self.see(state, window, self.windows[window].1.keys);
                 self.answer(state, window);
@@ -60,8 +48,7 @@ impl Epochs {
     pub(super) fn may_grant(&self, state: &State, window: usize, core: usize) -> bool {
         let own = &state.cores[core];
         let on_board = if self.has(Bug::LockPassesBoard) { Set::EMPTY } else { state.unlogged(core) };
-        self.may_commit(state, window)
-            && !self.meets(window, core, own.locks.or(own.unapplied(own.log.len())).or(on_board))
+        !self.meets(window, core, own.locks.or(own.unapplied(own.log.len())).or(on_board))
     }
 
     pub(super) fn grant(&self, state: &mut State, window: usize, core: usize) {

@@ -20,7 +20,7 @@ use super::{Errand, Part, Request, Round};
 use crate::exchange::{Collector, Context};
 
 /// The origin waits this many milliseconds for a vote. Meanwhile the intents in the other groups hold back their keys.
-/// It then leaves the silent group out of rounds for as long.
+/// It then leaves the silent group out of rounds for as long. A round waits equally long for a commit epoch.
 const VOTE_WAIT_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub(super) enum Voting {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
+    /// It waits for a commit epoch, unless one has taken it.
+    Posted,
     Voting,
     /// The question to the primary has left at this moment.
     Asking(Mono),
@@ -47,7 +49,7 @@ pub(super) enum Phase {
 impl Phase {
     pub fn deadline(self, since: Mono) -> Option<Mono> {
         match self {
-            Self::Voting => Some(since.plus_millis(VOTE_WAIT_MS)),
+            Self::Posted | Self::Voting => Some(since.plus_millis(VOTE_WAIT_MS)),
             Self::Pausing(until) => Some(until),
             Self::Asking(_) | Self::Answered(..) | Self::Resolving | Self::Ended => None,
         }
@@ -90,6 +92,7 @@ impl<C: Collector> Context<'_, C> {
             if let Voting::Prepared(vote) = part.voting { Some(sum.and(vote)) } else { None }
         };
         match round.phase {
+            Phase::Posted if is_due => self.end_posting(id, round),
             Phase::Voting if let Some(decision) = round.parts.iter().try_fold(Vote::default(), add) => {
                 self.commit(round, decision)
             }
@@ -168,7 +171,7 @@ impl<C: Collector> Context<'_, C> {
         round.phase = Phase::Resolving;
     }
 
-    fn return_windows(&mut self, part: &Part<C::Recipient>, decision: Vote) {
+    pub(super) fn return_windows(&mut self, part: &Part<C::Recipient>, decision: Vote) {
         if decision.dropped == 0 {
             return;
         }

@@ -50,6 +50,11 @@ impl<W> Delivery<W> {
         (self.step, self.since) = (Step::Due(now), now);
     }
 
+    /// Notes that the batch, with so many commands, has left for a commit epoch.
+    pub const fn note_posted(&mut self, since: Mono, commands: u32) {
+        (self.step, self.since) = (Step::Sent(since, commands), since);
+    }
+
     pub const fn is_executed(&self) -> bool {
         self.is_executed
     }
@@ -105,7 +110,12 @@ impl<C: Collector> Context<'_, C> {
             let delivery = &mut part.delivery;
             if let Step::Sent(sent_at, 0) = delivery.step {
                 let has_progress = std::mem::take(&mut delivery.has_progress);
-                delivery.since = if has_progress { now } else { postpone(delivery.since, sent_at, now) };
+                if has_progress {
+                    delivery.since = now;
+                } else if self.cluster.peering.is_some() {
+                    // The timeout must outlast a failover.
+                    delivery.since = postpone(delivery.since, sent_at, now);
+                }
                 let is_done = delivery.is_executed && delivery.withheld.is_empty();
                 delivery.step = if is_done {
                     Step::Ended

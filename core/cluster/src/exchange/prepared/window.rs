@@ -11,7 +11,7 @@ use pinion_state::operation::keyspace::Write;
 use pinion_state::operation::transaction::Intend;
 use pinion_state::operation::{Encode, Program};
 use pinion_state::transaction::round::{self, Windows, pack_groups};
-use pinion_state::transaction::{Link, RECORD_KEYSPACE};
+use pinion_state::transaction::{Link, RECORD_KEYSPACE, TransactionId};
 use pinion_state::{BatchBuf, BatchBuilder, Keyspace};
 use pinion_wal::GroupId;
 
@@ -90,19 +90,19 @@ impl<W: Copy> Window<W> {
     }
 }
 
-struct OpenPart {
-    place: u32,
-    flight: u32,
-    builder: BatchBuilder,
-    windows: Vec<u8>,
-    keys: Vec<u8>,
+pub(super) struct OpenPart {
+    pub group: GroupId,
+    pub flight: u32,
+    pub builder: BatchBuilder,
+    pub windows: Vec<u8>,
+    pub keys: Vec<u8>,
 }
 
 /// The windows that leave together at the end of this turn.
 #[derive(Default)]
 pub(super) struct OpenRound {
     parts: Vec<OpenPart>,
-    /// By the place of a group: the index of its part, if that has the place.
+    /// By the place of a group: the index of its part, if that is for this group.
     indexes: Vec<usize>,
     window_count: u32,
     command_count: usize,
@@ -203,14 +203,14 @@ impl<C: Collector> Context<'_, C> {
         open.indexes.resize(self.cluster.routes.all().len(), 0);
         for (place, operation, positions, recipient) in window.iter() {
             let index = &mut open.indexes[place as usize];
-            if open.parts.get(*index).is_none_or(|part| part.place != place) {
-                let (group, epoch) = self.cluster.routes.target_at(place);
+            let (group, epoch) = self.cluster.routes.target_at(place);
+            if open.parts.get(*index).is_none_or(|part| part.group != group) {
                 let builder =
                     BatchBuilder::reuse(self.state.spare.take()).in_keyspace(keyspace).in_epoch(epoch);
                 let (flight, windows, keys) =
                     (flights.start(Some(group)), Vec::with_capacity(64), Vec::with_capacity(512));
                 *index = open.parts.len();
-                open.parts.push(OpenPart { place, flight, builder, windows, keys });
+                open.parts.push(OpenPart { group, flight, builder, windows, keys });
             }
             let part = &mut open.parts[*index];
             part.builder.push_with(|bytes| bytes.extend_from_slice(operation));
@@ -227,53 +227,69 @@ impl<C: Collector> Context<'_, C> {
         open.with_results |= Windows::from(window.has_results) << number;
     }
 
-    /// Sends the `Intend`s of the open round.
+    /// Sends the open round.
     pub(super) fn send_round(&mut self, link: &Link, timeout_ms: u64) {
         let open = &mut self.rounds().open;
-        let (mut parts, with_results) =
-            (std::mem::take(&mut open.parts), std::mem::take(&mut open.with_results));
+        let (parts, with_results) = (std::mem::take(&mut open.parts), std::mem::take(&mut open.with_results));
         (open.window_count, open.command_count, open.bytes) = (0, 0, 0);
+        let parsed = self.clock.counter();
+        parts
+            .iter()
+            .for_each(|part| self.collector.flights().get_mut(part.flight).timing.mark(Stage::Parse, parsed));
+        self.collector.counters().rounds += u64::from(!parts.is_empty());
+        self.send_parts(parts, (self.clock.now.mono, with_results), link, timeout_ms);
+    }
+
+    /// Begins a round, whose time limits count from `since`.
+    pub(super) fn send_parts(
+        &mut self,
+        mut parts: Vec<OpenPart>,
+        (since, with_results): (Mono, Windows),
+        link: &Link,
+        timeout_ms: u64,
+    ) {
         if parts.is_empty() {
             return;
         }
         // A primary on this node stays reachable when another node fails.
-        let routes = self.cluster.routes.clone();
-        if let Some(at) = parts.iter().position(|part| self.cluster.is_led_here(routes.at(part.place).group))
-        {
+        if let Some(at) = parts.iter().position(|part| self.cluster.is_led_here(part.group)) {
             parts.swap(0, at);
         }
-        let groups = pack_groups(&Vec::from_iter(parts.iter().map(|part| routes.at(part.place).group)));
-        let (id, now, parsed) = (link.new_id(self.clock.now), self.clock.now.mono, self.clock.counter());
+        let id = link.new_id(self.clock.now);
         let started = self.owner.issued_timestamp().max(self.rounds().newest_stamp);
         let time_ms = self.oracle_time_ms();
         let oldest = self.rounds().sent.keys().next().copied().unwrap_or(id);
         let identity = round::identity(&id, &oldest, time_ms + timeout_ms + IDENTITY_MARGIN_MS);
-        let mut round = Round { started, since: now, phase: Phase::Voting, parts: Vec::new(), with_results };
-        for (part, OpenPart { place, flight, mut builder, windows, keys }) in parts.into_iter().enumerate() {
-            let (group, epoch) = routes.target_at(place);
+        let mut keys = Vec::with_capacity(parts.len());
+        let finish = |OpenPart { group, flight, mut builder, windows, keys: own_keys }| {
             let mut batch = builder.take(self.state.origin(flight));
             batch.identify(&identity);
             self.collector.flights().hold(flight);
-            self.collector.flights().get_mut(flight).timing.mark(Stage::Parse, parsed);
-            let (groups, bytes) = (&groups[..], batch.as_bytes());
-            let intend = Intend {
-                id: &id,
-                started: started.0,
-                dropped: 0,
-                groups,
-                windows: &windows,
-                keys: &keys,
-                batch: bytes,
-            };
-            let record = record_batch(&intend, epoch, Vec::with_capacity(bytes.len() + 2 * keys.len() + 512));
-            let asked = self.send_unawaited(group, record);
-            self.rounds().set_errand(asked, Errand { round: id, part, request: Request::Intend });
-            let (voting, delivery) = (Voting::Awaited, Delivery::default());
-            round.parts.push(Part { group, flight, batch, windows, voting, delivery });
+            keys.push(own_keys);
+            Part { group, flight, batch, windows, voting: Voting::Awaited, delivery: Delivery::default() }
+        };
+        let parts = parts.into_iter().map(finish).collect();
+        let mut round = Round { started, since, phase: Phase::Voting, parts, with_results };
+        if self.owner.uses_epochs() {
+            self.post_round((id, identity), &mut round, keys);
+        } else {
+            self.send_intends(&id, &round, &keys);
         }
-        self.collector.counters().rounds += 1;
         let rounds = self.rounds();
         rounds.due = Mono::earliest([rounds.due, round.next_deadline()]);
         rounds.sent.insert(id, round);
+    }
+
+    /// `keys` has those of each part.
+    fn send_intends(&mut self, id: &TransactionId, round: &Round<C::Recipient>, keys: &[Vec<u8>]) {
+        let groups = pack_groups(&Vec::from_iter(round.parts.iter().map(|part| part.group)));
+        for ((part, Part { group, batch, windows, .. }), keys) in round.parts.iter().enumerate().zip(keys) {
+            let (started, bytes) = (round.started.0, batch.as_bytes());
+            let intend = Intend { id, started, dropped: 0, groups: &groups, windows, keys, batch: bytes };
+            let record =
+                record_batch(&intend, batch.epoch(), Vec::with_capacity(bytes.len() + 2 * keys.len() + 512));
+            let asked = self.send_unawaited(*group, record);
+            self.rounds().set_errand(asked, Errand { round: *id, part, request: Request::Intend });
+        }
     }
 }

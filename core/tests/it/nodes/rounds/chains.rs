@@ -8,7 +8,7 @@
 //! | the reads of a connection never see a chain go back | a later write that shows before an earlier one |
 //! | a read sees all acknowledged steps, and exactly the steps that its own connection sent before it | a stale or early read |
 //! | of two writers, one sees the other's step | a read that overtakes a write of its pipeline |
-//! | after a crash, a prefix of each chain exists | a round in several flushes |
+//! | after a crash, a prefix of each chain exists | a round in several flushes, or half of a commit epoch |
 
 use std::collections::VecDeque;
 
@@ -219,12 +219,12 @@ impl Run {
 /// T15. `PINION_ORDER_SEEDS` sets the number of seeds.
 #[test]
 fn pipelines_keep_their_order_on_a_standalone_node() {
-    let count = std::env::var("PINION_ORDER_SEEDS").map_or(12, |count| count.parse().expect("a number"));
+    let count = std::env::var("PINION_ORDER_SEEDS").map_or(16, |count| count.parse().expect("a number"));
     let (first, mut steps) = (seed(725), 0);
     for seed in first..first + count {
         println!("seed {seed}");
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (cores, detours) = ([1, 1, 2][rng.usize(..3)], [10, 100, 10_000][rng.usize(..3)]);
+        let (cores, detours) = ([1, 1, 2, 3][rng.usize(..4)], [10, 100, 10_000][rng.usize(..3)]);
         let mut options = NodeOptions::small(cores, GROUPS.into(), seed);
         options.cache_bytes *= rng.usize(..2);
         let mut cluster = Cluster::standalone(options);

@@ -1,12 +1,13 @@
 //! The keys that a request or a lock claims.
 
 use pinion_state::operation::Program;
+use pinion_state::transaction::round::{KEY_BYTES, Windows};
 use pinion_state::{Batch, Control, Kind, Read, ScanPosition, Slot, batches};
 use rustc_hash::FxHashSet;
 
 /// A set of keys, each named by its position.
 #[derive(Clone, Debug, Default)]
-pub(in crate::group) enum KeySet {
+pub enum KeySet {
     #[default]
     Empty,
     One(u64),
@@ -126,6 +127,14 @@ impl KeySet {
             Self::Many(positions) => positions.iter().fold(0, |bits, position| bits | bit(position)),
             Self::All => u64::MAX,
         }
+    }
+
+    /// The windows of those keys of a round that are in this set.
+    pub fn windows_among(&self, keys: &[[u8; KEY_BYTES]]) -> Windows {
+        let held = keys
+            .iter()
+            .filter(|&&[position @ .., _]| self.overlaps(&Self::One(u64::from_le_bytes(position))));
+        held.fold(0, |windows, &[.., window]| windows | 1 << (u32::from(window) % Windows::BITS))
     }
 
     pub fn overlaps(&self, other: &Self) -> bool {
