@@ -205,12 +205,20 @@ impl ReplyError {
     #[must_use]
     pub const fn is_outage(self) -> bool {
         use ReplyError::{
-            Corrupt, Damaged, DeadlinePassed, NoClock, Poisoned, ReplyLost, TablesDamaged, Unknown,
+            Corrupt, Damaged, DeadlinePassed, NoClock, Poisoned, ReadOnly, ReplyLost, TablesDamaged, Unknown,
         };
         self.retryable()
             || matches!(
                 self,
-                Unknown | ReplyLost | DeadlinePassed | Poisoned | Damaged | NoClock | Corrupt | TablesDamaged
+                Unknown
+                    | ReplyLost
+                    | DeadlinePassed
+                    | Poisoned
+                    | Damaged
+                    | NoClock
+                    | Corrupt
+                    | TablesDamaged
+                    | ReadOnly
             )
     }
 

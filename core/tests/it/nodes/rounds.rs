@@ -170,6 +170,31 @@ fn no_reader_sees_a_part_of_a_block_that_meets_a_damaged_row() {
     }
 }
 
+/// Core 1 pauses shortly before its group halts, and core 0 closes an epoch meanwhile.
+#[test]
+fn a_group_that_halts_after_an_epoch_has_closed_holds_up_no_log() {
+    let begin = || {
+        let (mut cluster, client, [first, damaged, beside]) = with_damaged_row(2);
+        let halting = cluster.connect(0, 1);
+        send(&mut cluster, halting, &format!("INCR {damaged}"));
+        (cluster, client, [first, beside])
+    };
+    let has_halted = |cluster: &Cluster| {
+        cluster.node(0).expect("it runs").machines().any(|core| !core.owner().halted().is_empty())
+    };
+    let mut cluster = begin().0;
+    let halting_step = (1..1_000).find(|_| cluster.step() && has_halted(&cluster)).expect("the group halts");
+    for steps in halting_step - 3..=halting_step {
+        let (mut cluster, client, [first, beside]) = begin();
+        (0..steps).for_each(|_| _ = cluster.step());
+        cluster.node_mut(0).expect("it runs").pause(1, 20);
+        let found = pipeline(&mut cluster, client, &format!("SET {beside} new; SET {first} new"));
+        let errors = found.iter().filter(|reply| matches!(reply, Value::Error(_))).count();
+        assert_eq!(errors, if steps < halting_step { 1 } else { 2 }, "{found:?}");
+        assert_eq!(pipeline(&mut cluster, client, &format!("APPEND {first} er")), [Value::Int(5)]);
+    }
+}
+
 /// The event class `n` makes an MSET read its keys, as DEL does.
 #[test]
 fn a_write_across_groups_that_reads_a_damaged_row_changes_nothing() {

@@ -162,8 +162,17 @@ pub fn may_write(label: Label) -> bool {
 
 /// Whether an error is one that Redis would not have returned, so that the client has not planned for it.
 pub fn is_outage(error: &[u8]) -> bool {
-    const CODES: [&[u8]; 7] =
-        [b"TOOLONG ", b"TRYAGAIN ", b"UNKNOWN ", b"NOSPACE ", b"CLUSTERDOWN ", b"IOERR ", b"TIMEOUT "];
+    // Redis also has READONLY, but only for replicas.
+    const CODES: [&[u8]; 8] = [
+        b"TOOLONG ",
+        b"TRYAGAIN ",
+        b"UNKNOWN ",
+        b"NOSPACE ",
+        b"CLUSTERDOWN ",
+        b"IOERR ",
+        b"TIMEOUT ",
+        b"READONLY the group ",
+    ];
     let error = error.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(error);
     CODES.iter().any(|code| error.starts_with(code)) && !error.starts_with(EARLIER_COMMAND_FAILED.as_bytes())
 }
