@@ -42,8 +42,8 @@ pub struct Seeds {
     /// reordered
     #[arg(long, conflicts_with = "cluster", help_heading = "Simulation")]
     pub groups: bool,
-    /// Number of nodes in every cluster. By default each seed draws up to seven
-    #[arg(long, requires = "cluster", value_parser = clap::value_parser!(u16).range(3..=200), help_heading = "Simulation")]
+    /// Number of nodes in every cluster. By default each seed draws up to seven. 1 is a standalone server
+    #[arg(long, requires = "cluster", value_parser = clap::value_parser!(u16).range(1..=200), help_heading = "Simulation")]
     pub nodes: Option<u16>,
     /// Skip the seeds that do not run this workload
     #[arg(long, value_enum, requires = "cluster", help_heading = "Seeds")]

@@ -116,14 +116,17 @@ pub fn draw(seed: u64) -> Plan {
 }
 
 /// What a seed draws for a cluster of this size. Beyond seven, the nodes join while the first faults happen.
+/// One node is a standalone server, which none can join.
 pub(super) fn draw_sized(seed: u64, nodes: usize) -> Plan {
     let plan = draw(seed);
-    Plan { size: Size { nodes, places: MEMBERS_MAX.max(nodes + 2), ..plan.size }, ..plan }
+    let places = if nodes == 1 { 1 } else { MEMBERS_MAX.max(nodes + 2) };
+    Plan { size: Size { nodes, places, ..plan.size }, ..plan }
 }
 
 /// Founds the cluster of a plan, on one to four cores a node. In every other one no two clocks are alike.
 fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
-    let cores_max = [1, 2, 2, 4][rng.usize(..4)];
+    let is_standalone = plan.size.places == 1;
+    let cores_max = if is_standalone { 4 } else { [1, 2, 2, 4][rng.usize(..4)] };
     // Little is kept for who is behind, so that the log is read and there are snapshots; where it is enough there is neither.
     let laggard_bytes_max = if rng.u8(..3) == 0 { 4 << 10 } else { 64 << 20 };
     let options = |node: usize| {
@@ -152,7 +155,9 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
         }
         options
     };
-    let mut cluster = Cluster::start((0..plan.size.nodes.min(MEMBERS_MAX)).map(options).collect());
+    let mut founders = Vec::from_iter((0..plan.size.nodes.min(MEMBERS_MAX)).map(options));
+    let mut cluster =
+        if is_standalone { Cluster::standalone(founders.remove(0)) } else { Cluster::start(founders) };
     while cluster.count() < plan.size.nodes {
         cluster.join().expect("the size is within the limit");
     }
@@ -167,7 +172,8 @@ fn found(plan: &Plan, rng: &mut fastrand::Rng) -> Patient {
             cluster.drift(node, rng.u64(100 - CLOCK_DRIFT_PERCENT_MAX..=100 + CLOCK_DRIFT_PERCENT_MAX));
         }
     }
-    let mut patient = Patient::new(cluster, plan.size.places.max(MEMBERS_MAX), cores_max, plan.seed);
+    let places = if is_standalone { 1 } else { plan.size.places.max(MEMBERS_MAX) };
+    let mut patient = Patient::new(cluster, places, cores_max, plan.seed);
     patient.reader = reader;
     patient
 }

@@ -236,6 +236,23 @@ fn bugs_of_rounds_and_validated_reads_are_caught() {
     }
 }
 
+/// T15
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn pipelines_keep_their_order_in_commit_epochs_under_faults() {
+    let run = |seed| Clusters::Sized(1).run(&Clusters::Sized(1).draw(seed));
+    for seed in seeds_of(Kind::Pipelines).take(5) {
+        run(seed).unwrap_or_else(|broken| panic!("--cluster --nodes 1, seed {seed}: {broken}"));
+    }
+    #[cfg(debug_assertions)]
+    for bug in ["part-not-held", "incomplete-epoch-kept", "epoch-ignores-lock", "lock-passes-part"] {
+        pinion_io::planted::plant(bug);
+        let caught = likely_first(bug, seeds_of(Kind::Pipelines).take(100)).find(|seed| run(*seed).is_err());
+        pinion_io::planted::plant("");
+        println!("{bug}: seed {}", caught.unwrap_or_else(|| panic!("{bug} was not caught")));
+    }
+}
+
 /// T10, T11: every acknowledged transfer is applied exactly once, and as a whole.
 #[test]
 fn transfers_are_strictly_serializable_under_faults() {
