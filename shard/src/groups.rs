@@ -62,6 +62,7 @@ pub use direct::{DirectKey, Window};
 use duties::Duties;
 use env::Env;
 pub use epochs::EpochPart;
+use epochs::Epochs;
 pub use error::{OpenError, Stopped};
 pub use fitness::{Condition, Outage};
 use jobs::{CheckpointRemoval, Jobs};
@@ -182,6 +183,7 @@ impl Groups {
     /// The second half of [`Groups::begin`].
     pub fn collect(&mut self, out: &mut impl Replies) {
         self.completed = self.env.disk.completed();
+        self.env.epochs.iter_mut().for_each(Epochs::begin_turn);
         self.env.engine.note_log_bytes(self.env.wal.metrics().flush_bytes);
         self.look_at_members();
         self.look_at_board();

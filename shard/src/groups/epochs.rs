@@ -9,6 +9,9 @@
 //! | a core logs its part whatever has happened to its groups since | the other logs wait for ever, or keep half of an MSET |
 //! | a lock is on the board, and the core has no unlogged part, before the lock is granted | a window writes a locked key |
 //! | a turn looks for the release after it has received its input | one core hides a write while another shows a later one |
+//!
+//! Disk writes and wake-ups leave only at the end of a turn. So the turn that sees a release logs the next part and applies
+//! nothing. The following one applies, beside the next sync and the other cores.
 
 use std::cell::Cell;
 
@@ -38,6 +41,19 @@ pub(super) struct Epochs {
     next_close: Option<Mono>,
     /// Whether the board knows of a throttle here. Its end is not announced.
     is_throttled: bool,
+    /// Whether this turn, and the previous one, leave committed entries to the next.
+    defers_apply: bool,
+    has_deferred_apply: bool,
+}
+
+impl Epochs {
+    pub const fn begin_turn(&mut self) {
+        self.has_deferred_apply = std::mem::replace(&mut self.defers_apply, false);
+    }
+
+    pub const fn defers_apply(&self) -> bool {
+        self.defers_apply
+    }
 }
 
 /// This core's part of a closed epoch. Pass it to [`Groups::log_part`] at once.
@@ -52,8 +68,16 @@ impl Groups {
     pub fn use_epochs(&mut self) {
         let seat = Seat::take(self.env.peers.cluster_view.clone(), self.env.core, self.env.layout.cores);
         let (admission, watched) = (Admission::Open, self.member_ids.clone());
-        self.env.epochs =
-            Some(Epochs { seat, admission, watched, reported: 0, next_close: None, is_throttled: false });
+        self.env.epochs = Some(Epochs {
+            seat,
+            admission,
+            watched,
+            reported: 0,
+            next_close: None,
+            is_throttled: false,
+            defers_apply: false,
+            has_deferred_apply: false,
+        });
     }
 
     #[inline]
@@ -101,7 +125,7 @@ impl Groups {
             return;
         }
         // This epoch has closed, so the previous one is released.
-        self.env.wal.release_part();
+        self.follow_epoch();
         self.env.wal.begin_part(epoch);
         batches.sort_by_key(|(group, _)| *group);
         let mut batches = batches.into_iter().peekable();
@@ -114,9 +138,6 @@ impl Groups {
             }
         }
         self.env.wal.end_part(logs);
-        if planted::is("part-not-held") {
-            self.env.wal.release_part();
-        }
     }
 
     /// Logs the batches of a part for one group, after those that are pending there.
@@ -157,9 +178,9 @@ impl Groups {
         if env.wal.has_durable_part() && std::mem::replace(&mut epochs.reported, epoch) != epoch {
             epochs.seat.note_durable(&mut env.view.called);
         }
-        if epochs.seat.is_released(epoch) {
+        if epochs.seat.is_released(epoch) || planted::is("part-not-held") && epochs.reported == epoch {
             env.wal.release_part();
-            epochs.next_close = Some(Mono(0));
+            (epochs.next_close, epochs.defers_apply) = (Some(Mono(0)), !epochs.has_deferred_apply);
         }
     }
 

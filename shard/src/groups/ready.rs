@@ -7,6 +7,7 @@ use raft::eraftpb::{Entry, EntryType};
 
 use super::Groups;
 use super::env::Flight;
+use super::epochs::Epochs;
 use crate::consensus::node::Ready;
 use crate::group::{Event, Group};
 
@@ -30,6 +31,9 @@ impl Groups {
             };
             let group = &mut self.members[at].group;
             group.notice_leadership(out);
+            if self.env.epochs.as_ref().is_some_and(Epochs::defers_apply) && group.is_applying() {
+                return self.mark(at);
+            }
             let before = group.machine.applied().index;
             group.machine.apply.stream_replies_above(self.env.whole_reply_bytes_max);
             let more = match group.run_apply(self.env.discards_history, out) {
