@@ -164,7 +164,7 @@ pub fn accept_loss<'a>(
         if is_replicated(disk, layout, group).await? {
             return Err(LossError::Replicated { group, node: layout.node });
         }
-        super::agree(disk, layout).await?;
+        super::agree(disk, layout, true).await.map_err(|(log, error)| LossError::Log { log, error })?;
         let home = home(disk, layout, group, options).await?;
         let Home { log, mut wal, recovered } = home;
         let found = recovered.groups.get(&group);

@@ -236,7 +236,7 @@ pub fn plan(driver: &mut dyn Driver, options: &Options) -> Result<Option<Plan>, 
     if let Some(group) = options.emptied.iter().find(|group| !data_groups.contains(group)) {
         return Err(RecoveryError::NoGroup(*group));
     }
-    directory.run(None, super::agree(&disk, &layout))?;
+    directory.agree(&layout)?;
     let (mut groups, mut members, mut newest_ms) = (Vec::new(), layout.first_members(), 0);
     let (mut courses, mut level) = (BTreeMap::new(), members.level);
     let mut is_alone = layout.began_alone() && !is_resumed;
@@ -358,6 +358,14 @@ impl Directory<'_> {
             usable.extend(tables.map(|_| (checkpoint, state)));
         }
         Ok(usable)
+    }
+
+    /// Makes the logs agree on their last commit epoch, without those that are lost.
+    fn agree(&mut self, layout: &Layout) -> Result<(), RecoveryError> {
+        let disk = self.disk.clone();
+        self.run(None, async {
+            super::agree(&disk, layout, true).await.map_err(|(log, error)| RecoveryError::Log(log, error))
+        })
     }
 
     /// Opens the log of a core. Returns `None` if it is too damaged for that.

@@ -60,7 +60,7 @@ pub enum RehomeError {
     },
     /// A log that this directory had is not there.
     #[error(
-        "the directory {dir} is gone, and with it acknowledged writes: put it back; else a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory, or give up what is lost with --accept-loss {groups}"
+        "the directory {dir} is gone or empty, and with it acknowledged writes: put it back; else a member of a cluster rejoins with an empty directory and --join ID; only on a lone node restore the whole data directory, or give up what is lost with --accept-loss {groups}"
     )]
     LogGone {
         /// Where it was.
@@ -85,8 +85,8 @@ fn remedy(cores: Option<u16>) -> String {
     }
 }
 
-/// Assigns the groups of a directory to `cores` cores, and returns the resulting layout. Nothing is
-/// written if they are assigned so already. During bootstrap this creates the logs, with a record
+/// Assigns the groups of a directory to `cores` cores, and returns the resulting layout. The logs
+/// first agree on their last commit epoch. During bootstrap this creates the logs, with a record
 /// of every group. From then on, a missing log or group counts as lost.
 ///
 /// # Errors
@@ -102,15 +102,17 @@ pub fn rehome<'a>(
     Box::pin(async move {
         if layout.moving_to.is_none() {
             let there = log_ids(disk).await?;
-            let mut former = (0..layout.cores).map(CoreId);
-            if let Some(gone) = former.find(|core| !there.contains(&LogId(core.0.into()))) {
+            for gone in (0..layout.cores).map(CoreId) {
+                let log = LogId(gone.0.into());
+                if there.contains(&log) && !disk.list(&dir_of(log)).await?.is_empty() {
+                    continue;
+                }
                 let groups: Vec<String> = layout.groups_on(gone).iter().map(GroupId::to_string).collect();
-                return Err(RehomeError::LogGone {
-                    dir: dir_of(LogId(gone.0.into())),
-                    groups: groups.join(","),
-                });
+                return Err(RehomeError::LogGone { dir: dir_of(log), groups: groups.join(",") });
             }
-            super::agree(disk, &layout).await?;
+            super::agree(disk, &layout, false)
+                .await
+                .map_err(|(log, error)| RehomeError::Log { log, error })?;
             if layout.cores == cores {
                 return Ok(layout);
             }
@@ -123,7 +125,7 @@ pub fn rehome<'a>(
         let unchanged = logs.values().take(if layout.moving_to.is_none() { layout.cores.into() } else { 0 });
         let blocks = Vec::from_iter(unchanged.map(|open| starts::blocks_found(&open.wal, &open.recovered)));
         starts::end_last_run(disk, layout.cluster, &blocks).await?;
-        // Nothing has changed so far, so a refused directory can be opened as before. During
+        // No group has moved so far, so a refused directory can be opened as before. During
         // bootstrap or an unfinished move, `NODE` already records enough.
         if layout.moving_to.is_none() {
             layout.moving_to = Some(cores);

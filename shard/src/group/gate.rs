@@ -40,7 +40,8 @@ use pinion_io::planted;
 use pinion_lsm::Timestamp;
 use pinion_state::transaction::{AppendedRows, LentRows, RecordState, TransactionId};
 use pinion_state::{
-    BatchBuf, CoreId, FIRST_DATA_GROUP, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Since,
+    BatchBuf, CoreId, FIRST_DATA_GROUP, Identity, Prepared, Read, Replies, Reply, ReplyError, ReplyTo, Role,
+    Since,
 };
 use pinion_wal::LogIndex;
 pub(crate) use spills::StepLocks;
@@ -186,6 +187,12 @@ impl Claim {
             && later.owner.is_some()
             && !matches!(later.keys, KeySet::All)
             && self.admits_read(time_ms)
+    }
+
+    /// Whether it would serve a blocked client, and has no place among the rounds because it waits for a lock.
+    fn is_delayed_attempt(&self) -> bool {
+        let Stage::Held { batch: Some(batch), .. } = &self.stage else { return false };
+        self.order.is_none() && Identity::read(batch.as_bytes()).is_some_and(|it| it.role == Role::Attempt)
     }
 
     fn is_held_from(&self, core: CoreId) -> bool {
@@ -484,7 +491,9 @@ impl Group {
         time_ms: u64,
         out: &mut dyn Replies,
     ) -> bool {
-        self.post_lock(claim, moment);
+        if claim.owner.is_some() {
+            self.post_claim(claim, moment);
+        }
         let meets_round = matches!(claim.stage, Stage::Held { .. })
             && !self.gate.intents.is_empty()
             && (claim.order.is_some()
@@ -504,12 +513,16 @@ impl Group {
             Stage::Held { ref mut batch, .. } if is_free => {
                 batch.take().into_iter().for_each(|batch| self.enqueue(batch, moment.mono));
                 claim.stage = Stage::Logged { batch: self.last_batch(), index: LogIndex(0) };
+                claim.posted.clear();
                 Some(true)
             }
             Stage::Requested(request) if is_free => self.grant(request, claim, earlier, moment, time_ms, out),
             Stage::Held { .. } | Stage::Requested(_) => None,
         };
         let Some(stays) = stays else {
+            if claim.is_delayed_attempt() {
+                self.post_claim(claim, moment);
+            }
             // A lock on all keys would stop the whole group meanwhile.
             claim.follows_steps |= !matches!(claim.keys, KeySet::All)
                 && earlier.iter().any(|other| other.admits_reads_until_ms > 0 && other.conflicts(claim));

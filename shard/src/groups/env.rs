@@ -119,13 +119,14 @@ impl Env {
         self.peers.members.version > 0 && !self.peers.members.has(self.layout.node)
     }
 
-    /// Whether a disk operation had been outstanding for too long at `then`.
+    /// Whether a disk operation had been outstanding for too long at `then`. A log that waits for another has none.
     pub fn is_disk_hung(&self, then: Mono) -> bool {
         self.disk_stalled_ms > DISK_STALL_MS_MAX
-            || self
-                .flights
-                .front()
-                .is_some_and(|oldest| then > oldest.since.plus_millis(self.options.wait_ms_max))
+            || !self.wal.has_durable_part()
+                && self
+                    .flights
+                    .front()
+                    .is_some_and(|oldest| then > oldest.since.plus_millis(self.options.wait_ms_max))
     }
 
     pub const fn catalog(&self) -> Option<&Arc<Catalog>> {

@@ -7,9 +7,9 @@ use pinion_io::Ticks;
 use pinion_io::disk::{Disk, block_on, run_until};
 use pinion_io::task::Tasks;
 use pinion_lsm::{Cache, Engine};
+use pinion_shard::ReplicaHealth;
 use pinion_shard::directory::loss::{Accepted, LossError, accept_loss};
 use pinion_shard::directory::rehome::RehomeError;
-use pinion_shard::{OpenError, ReplicaHealth};
 use pinion_shard_testkit::crash::{Load, SimNode, SimOptions, StartError};
 use pinion_state::layout::{self, Bootstrap, Wanted};
 use pinion_state::{ClusterId, NodeId};
@@ -246,7 +246,7 @@ fn a_group_without_a_record_can_be_given_up() {
         assert!(matches!(why, StartError::Rehome(RehomeError::LogGone { .. })), "{why}");
         assert!(why.to_string().contains("--accept-loss 17"), "{why}");
         let why = start(&emptied).map(drop).expect_err("the log is empty");
-        assert!(matches!(why, StartError::Open(OpenError::Unknown { .. })), "{why}");
+        assert!(matches!(why, StartError::Rehome(RehomeError::LogGone { .. })), "{why}");
         assert!(why.to_string().contains("--accept-loss 17"), "{why}");
         for image in [damaged(&image, 0), emptied, gone] {
             let (image, accepted) = accepted(&image, LOST).unwrap_or_else(|why| panic!("{why}"));

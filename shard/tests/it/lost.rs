@@ -1,8 +1,8 @@
 //! Logs and groups that are not there any more: nothing that was acknowledged is taken for something new.
 
 use pinion_io::disk::{Disk, block_on};
+use pinion_shard::ReplicaHealth;
 use pinion_shard::directory::rehome::RehomeError;
-use pinion_shard::{OpenError, ReplicaHealth};
 use pinion_shard_testkit::crash::{Load, SimNode, SimOptions, StartError};
 use pinion_testkit::disk::{Faults, Image, Pattern, SimDisk};
 use pinion_wal::{EntryRef, GroupId, LogId, LogIndex, Term, Wal};
@@ -165,11 +165,7 @@ fn a_log_that_is_gone_is_refused() {
         let sim = SimDisk::from_image(emptied, 1, Faults::default());
         let (sim, why) =
             *SimNode::start(sim, options(cores)).map(drop).expect_err("acknowledged writes are gone");
-        let told = matches!(
-            why,
-            StartError::Open(OpenError::Unknown { .. }) | StartError::Rehome(RehomeError::GroupGone { .. })
-        );
-        assert!(told, "{cores} cores: {why}");
+        assert!(matches!(why, StartError::Rehome(RehomeError::LogGone { .. })), "{cores} cores: {why}");
         assert!(why.to_string().contains("restore"), "{why}");
         emptied = sim.crashed(Pattern::Everything, 1);
     }

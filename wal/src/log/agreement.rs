@@ -7,7 +7,9 @@
 //! |---|---|
 //! | the logs are synced first | a power cut removes a part that was counted |
 //! | an epoch is cut only if a log certainly lacks its part | damage to one log removes acknowledged writes from the others |
+//! | a log without a readable `HEAD` stops the start, unless its loss is accepted | the file comes back after the others have decided without it |
 //! | all parts that stay are marked as stable before any is cut | the previous epoch looks incomplete |
+//! | damaged logs are cut before the others | their damage excuses what is left of the epoch |
 
 use pinion_io::disk::{Access, AlignedBuf, BLOCK_BYTES, Cause, Disk, DiskError};
 use pinion_io::planted;
@@ -32,6 +34,12 @@ struct Tail {
     doubt: Option<Doubt>,
 }
 
+impl Tail {
+    fn empty(log: LogId, is_damaged: bool) -> Self {
+        Self { log, part: Part::default(), is_damaged, doubt: None }
+    }
+}
+
 /// A part that may not have been released.
 struct Doubt {
     head: Head,
@@ -43,15 +51,23 @@ struct Doubt {
 /// Keeps the newest commit epoch of `logs` in all of them, or cuts it from all. Call it before any of them is opened.
 ///
 /// # Errors
-/// When the disk fails. It may be tried again. A log that cannot be opened is no error here.
-pub async fn agree(disk: &Disk, logs: impl Iterator<Item = LogId>) -> Result<(), DiskError> {
+/// When the disk fails, or the `HEAD` of a log cannot be read. It may be tried again. With `accepts_loss`, such a log
+/// counts as damaged instead.
+pub async fn agree(
+    disk: &Disk,
+    logs: impl Iterator<Item = LogId>,
+    accepts_loss: bool,
+) -> Result<(), (LogId, OpenError)> {
     let mut tails = Vec::new();
     for log in logs {
-        tails.push(read_tail(disk, log).await?);
+        tails.push(match read_tail(disk, log).await {
+            Err(error) if accepts_loss && is_loss(&error) => Tail::empty(log, true),
+            tail => tail.map_err(|error| (log, error))?,
+        });
     }
     let incomplete = incomplete_epoch(&tails).filter(|_| !planted::is("incomplete-epoch-kept"));
     let is_cut = |tail: &Tail| Some(tail.part.commit_epoch) == incomplete;
-    tails.sort_by_key(is_cut);
+    tails.sort_by_key(|tail| (is_cut(tail), !tail.is_damaged));
     for tail in &tails {
         let Some(Doubt { head, start, end }) = &tail.doubt else { continue };
         let head = match is_cut(tail) {
@@ -59,9 +75,16 @@ pub async fn agree(disk: &Disk, logs: impl Iterator<Item = LogId>) -> Result<(),
             false if planted::is("kept-epoch-not-marked") => continue,
             false => Head { stable: *end, ..head.clone() },
         };
-        head.replace(disk, tail.log, &dir_of(tail.log)).await?;
+        head.replace(disk, tail.log, &dir_of(tail.log)).await.map_err(|error| (tail.log, error.into()))?;
     }
     Ok(())
+}
+
+fn is_loss(error: &OpenError) -> bool {
+    match error {
+        OpenError::Disk(error) => error.cause == Cause::NotFound || error.cause.is_unreadable(),
+        error => matches!(error, OpenError::Head(_) | OpenError::WrongLog { .. }),
+    }
 }
 
 /// The newest epoch, if it cannot have been released.
@@ -83,20 +106,13 @@ fn incomplete_epoch(tails: &[Tail]) -> Option<u64> {
     (lacks_part && with_part().all(|tail| tail.doubt.is_some())).then_some(newest)
 }
 
-async fn read_tail(disk: &Disk, log: LogId) -> Result<Tail, DiskError> {
-    let (dir, mut tail) = (dir_of(log), Tail { log, part: Part::default(), is_damaged: false, doubt: None });
-    let head = match Head::read(disk, log, &dir).await {
-        Ok(Some(head)) => head,
-        Err(OpenError::Disk(error)) if !(error.cause == Cause::NotFound || error.cause.is_unreadable()) => {
-            return Err(error);
-        }
-        Ok(None) | Err(_) => return Ok(Tail { is_damaged: true, ..tail }),
-    };
-    let (numbers, oldest) = newest_segments(disk, log, &head).await?;
-    let life_start = head.lives.last().map_or(BlockNumber(0), |life| life.start);
-    let Some(oldest) = oldest else {
-        return Ok(Tail { is_damaged: !numbers.is_empty() || head.stable > life_start, ..tail });
-    };
+async fn read_tail(disk: &Disk, log: LogId) -> Result<Tail, OpenError> {
+    let dir = dir_of(log);
+    let head = Head::read(disk, log, &dir).await?.ok_or_else(|| Head::missing(&dir))?;
+    let numbers = newest_segments(disk, log, &head).await?;
+    if numbers.is_empty() {
+        return Ok(Tail::empty(log, head.lives.last().is_some_and(|life| life.start < head.stable)));
+    }
     // No record is needed.
     let files =
         read::read_segments(disk, &dir, &Head { oldest: Epoch(u64::MAX), ..head.clone() }, &numbers).await?;
@@ -104,13 +120,15 @@ async fn read_tail(disk: &Disk, log: LogId) -> Result<Tail, DiskError> {
         disk.sync(scanned.file.file).await?;
         disk.close(scanned.file.file).await?;
     }
-    let chain = scan::chain(log, &Head { oldest, ..head.clone() }, &files);
-    let mut start = BlockNumber(0);
+    // The older segments show as damage before the first flush.
+    let chain = scan::chain(log, &head, &files);
+    let (mut tail, mut start) = (Tail::empty(log, false), BlockNumber(0));
     for found in &chain.found {
         tail.is_damaged = matches!(found, Found::Damage { .. });
         let Found::Flush { segment, slot, .. } = found else { continue };
         let header = valid(&files[chain.segments[*segment].1].blocks[*slot]).expect("a whole flush is valid");
-        if std::mem::replace(&mut tail.part, header.part).commit_epoch != header.part.commit_epoch {
+        let part = if header.incarnation == head.incarnation() { header.part } else { Part::default() };
+        if std::mem::replace(&mut tail.part, part).commit_epoch != part.commit_epoch {
             start = header.number;
         }
     }
@@ -120,18 +138,14 @@ async fn read_tail(disk: &Disk, log: LogId) -> Result<Tail, DiskError> {
     Ok(tail)
 }
 
-/// The files that may have blocks of the last incarnation which `head` does not call stable, and the lowest epoch among
-/// them. Their first blocks tell, so that a start does not read the whole log twice.
-async fn newest_segments(
-    disk: &Disk,
-    log: LogId,
-    head: &Head,
-) -> Result<(Vec<u32>, Option<Epoch>), DiskError> {
+/// The files that may have blocks of the last incarnation which `head` does not call stable. Their first blocks tell, so
+/// that a start does not read the whole log twice.
+async fn newest_segments(disk: &Disk, log: LogId, head: &Head) -> Result<Vec<u32>, DiskError> {
     let (dir, mut numbers, mut segments) = (dir_of(log), Vec::new(), Vec::new());
     for number in segment_numbers(&disk.list(&dir).await?) {
         match first_block(disk, &SegmentFile::path(&dir, number)).await? {
             Block::Valid(first) if first.log == log && first.incarnation == head.incarnation() => {
-                segments.push((first.number, first.epoch, number));
+                segments.push((first.number, number));
             }
             Block::Damaged { .. } => numbers.push(number),
             Block::Valid(_) | Block::Zero | Block::Torn => {}
@@ -140,7 +154,7 @@ async fn newest_segments(
     segments.sort_unstable();
     let newest = &segments[segments.partition_point(|(base, ..)| *base < head.stable).saturating_sub(1)..];
     numbers.extend(newest.iter().map(|(.., number)| number));
-    Ok((numbers, newest.first().map(|(_, epoch, _)| *epoch)))
+    Ok(numbers)
 }
 
 async fn first_block(disk: &Disk, path: &str) -> Result<Block, DiskError> {

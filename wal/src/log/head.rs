@@ -180,6 +180,11 @@ impl Head {
         }
     }
 
+    /// The error for a log in `dir` that must have a head, and has none.
+    pub fn missing(dir: &str) -> OpenError {
+        OpenError::Head(Damage { file: format!("{dir}/HEAD"), offset: 0, expected: 1, found: 0 })
+    }
+
     /// Replaces the head of the log in `dir`, durably.
     pub async fn replace(&self, disk: &Disk, log: LogId, dir: &str) -> Result<(), DiskError> {
         dual_copy::replace(disk, &format!("{dir}/HEAD"), &self.encode(log)).await

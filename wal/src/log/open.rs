@@ -78,10 +78,7 @@ impl Wal {
         let mut head = match Head::read(disk, log, &dir).await? {
             Some(head) => head,
             None if is_new => Head::default(),
-            None => {
-                let file = format!("{dir}/HEAD");
-                return Err(OpenError::Head(Damage { file, offset: 0, expected: 1, found: 0 }));
-            }
+            None => return Err(Head::missing(&dir)),
         };
         let keys = disk.keys();
         let mut encryption = Encryption::open(&keys, &mut head.keys, is_new)

@@ -7,7 +7,8 @@ use pinion_testkit::disk::{Fault, Faults, Rule};
 
 use super::leadership::slow_disk;
 use super::local::wait;
-use super::prepared::{counted, standalone, two_cores};
+use super::prepared::{counted, sole_member, standalone, two_cores};
+use super::shipping::single_node;
 use super::transactions::Scene;
 use super::*;
 
@@ -121,6 +122,32 @@ fn a_lock_waits_for_the_epoch_that_closed_before_it() {
     assert_eq!(scene.replies(window).as_deref(), Some(":1 :1"));
     assert_eq!(scene.replies(block).as_deref(), Some("+OK *2 :1 :2"));
     assert_eq!(scene.ask(0, "GET @1"), "2");
+}
+
+/// The attempt for the blocked client waits for the lock on its other key, whose owner waits for core 2.
+#[test]
+fn a_window_takes_no_element_from_a_blocked_client() {
+    for mut scene in [single_node(498, 3, [0, 1, 2]), sole_member(NodeOptions::small(3, 6, 498), [0, 1, 2])] {
+        let blocked = scene.send(0, "BLPOP {@1}list @1 1");
+        wait(&mut scene, 10);
+        pause(&mut scene, 2, 100);
+        scene.send(0, "MULTI, DEL @1, GET @2, EXEC");
+        wait(&mut scene, 10);
+        assert_eq!(scene.ask(0, "RPUSH {@1}list v"), ":1");
+        assert_eq!(scene.ask(0, "LPOP {@1}list, INCR @0"), "$-1 :1");
+        assert_eq!(scene.replies(blocked), Some(scene.expand("*2 {@1}list v")));
+    }
+}
+
+#[test]
+fn a_log_that_waits_for_another_reports_no_hung_disk() {
+    let mut scene = two_cores(499);
+    pause(&mut scene, 1, 8_000);
+    scene.send(0, "INCR @1, INCR @0");
+    scene.wait(4_000);
+    let owner = scene.cluster.node(0).expect("it runs").machines().next().expect("it has a core").owner();
+    assert!(owner.log().has_durable_part());
+    assert_eq!(owner.outage(), None);
 }
 
 /// The renewal of the ceiling waits behind the part in log 0, and the ceiling has run out when core 1 goes on.

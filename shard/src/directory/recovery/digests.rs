@@ -23,7 +23,7 @@ pub fn digests(
     let disk = Disk::new().with_keys(options.keys.clone());
     let mut directory = Directory { disk: disk.clone(), driver, options };
     let layout = directory.run(None, layout::load(&disk))?.ok_or(RecoveryError::NoLayout)?;
-    directory.run(None, crate::directory::agree(&disk, &layout))?;
+    directory.agree(&layout)?;
     let mut digests = BTreeMap::new();
     for core in (0..layout.cores).map(CoreId) {
         let Some((wal, recovered)) = directory.open_log(core)? else { continue };

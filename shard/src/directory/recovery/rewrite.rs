@@ -59,7 +59,7 @@ pub fn recover(
         states: BTreeMap::new(),
         record_loss,
     };
-    rewrite.directory.run(None, crate::directory::agree(&disk, layout))?;
+    rewrite.directory.agree(layout)?;
     rewrite.directory.run(None, layout::store_for_recovery(&disk, layout))?;
     let checkpoints = rewrite.stage(plan)?;
     checkpoints.values().for_each(|state| rewrite.note_times(state));

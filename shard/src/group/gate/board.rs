@@ -1,7 +1,7 @@
 //! Posts the locks of a gate on the [board](crate::cluster_view::epochs) of commit epochs.
 //!
 //! No epoch that closes later writes their keys. One that has closed earlier may, so a lock also waits until this core
-//! has logged its part.
+//! has logged its part. An attempt of a blocked client is posted too while it waits, so that no window takes its element.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use super::{Claim, KeySet};
 use crate::group::{Group, Moment};
 
 impl Group {
-    /// Posts a lock, unless it is on the board.
+    /// Posts a claim, unless it is on the board.
     #[inline]
-    pub(super) fn post_lock(&mut self, claim: &mut Claim, moment: &Moment<'_>) {
-        if moment.seat.is_some() && claim.owner.is_some() && claim.posted.is_empty() {
+    pub(super) fn post_claim(&mut self, claim: &mut Claim, moment: &Moment<'_>) {
+        if moment.seat.is_some() && claim.posted.is_empty() {
             claim.posted.extend(self.post_keys(&claim.keys, moment));
         }
     }

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | an `Intend` never waits; it drops the windows that meet a held or awaited lock | rounds and locks deadlock |
 //! | it also drops those that meet a stuck intent | the keys of all other windows of its round wait too |
+//! | and those that meet the attempt of a blocked client behind a lock | a later pop takes its element |
 //! | a lock waits until the intents on its keys are applied | it reads a row that is about to change |
 //! | a resolve waits while a request for its keys may get a lower stamp | two groups order two rounds differently |
 //! | a batch or a read that meets an intent takes a stamp, and waits in the same way | it splits the order of two rounds |
@@ -196,7 +197,8 @@ impl Group {
         let keys = intend.keys.as_chunks::<KEY_BYTES>().0;
         let locked = locks.iter().filter(|_| !planted::is("intent-ignores-lock")).map(|lock| &lock.keys);
         let stuck = gate.intents.iter().filter(|intent| intent.since.plus_millis(STUCK_INTENT_MS) <= now);
-        let held = locked.chain(stuck.map(|intent| &intent.keys));
+        let attempts = gate.claims.iter().filter(|claim| claim.is_delayed_attempt()).map(|claim| &claim.keys);
+        let held = locked.chain(stuck.map(|intent| &intent.keys)).chain(attempts);
         let vote =
             Vote { dropped: held.fold(0, |all, held| all | held.windows_among(keys)), ..Vote::default() };
         let keys = keys.iter().map(|&[position @ .., window]| (u64::from_le_bytes(position), window));

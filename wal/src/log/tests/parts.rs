@@ -50,7 +50,9 @@ fn ids() -> impl Iterator<Item = LogId> {
 impl Directory {
     fn open(image: Image, seed: u64) -> Self {
         let (disk, mut sim) = (Disk::new(), SimDisk::from_image(image, seed, Faults::default()));
-        block_on(&disk, &mut sim, None, agree(&disk, ids())).unwrap();
+        if !sim.image().paths().is_empty() {
+            block_on(&disk, &mut sim, None, agree(&disk, ids(), false)).unwrap();
+        }
         assert_eq!(sim.open_files(), 0);
         let open = |log| {
             let (wal, found) =
@@ -136,6 +138,44 @@ fn damage_to_a_third_log_excuses_no_missing_part() {
     assert_eq!(with_damage([0, 2])[0], 1);
 }
 
+/// Log 0 has its part, and log 1 lacks its own.
+fn with_half_an_epoch() -> Image {
+    let mut directory = founded();
+    directory.logs[0].append_part(1, &[0, 1], &[100]);
+    directory.run(300);
+    directory.sim.crashed(Pattern::Nothing, 1)
+}
+
+#[test]
+fn nothing_is_decided_while_a_head_is_missing() {
+    for accepts_loss in [false, true] {
+        let (disk, mut image) = (Disk::new(), with_half_an_epoch());
+        let before = image.contents("log-0000/HEAD");
+        image.remove("log-0001/HEAD");
+        let mut sim = SimDisk::from_image(image, 1, Faults::default());
+        let outcome = block_on(&disk, &mut sim, None, agree(&disk, ids(), accepts_loss));
+        assert_eq!(matches!(outcome, Err((LogId(1), OpenError::Head(_)))), !accepts_loss);
+        assert_eq!(sim.image().contents("log-0000/HEAD") == before, !accepts_loss);
+    }
+}
+
+#[test]
+fn a_read_that_fails_once_hides_no_part() {
+    let image = with_half_an_epoch();
+    for nth in 1..=12 {
+        let (path_part, fault) = ("/segment".to_owned(), Fault::Error(5));
+        let rules = vec![Rule { kind: Some(OpKind::Read), path_part, nth, for_ever: false, fault }];
+        let (disk, mut sim) =
+            (Disk::new(), SimDisk::from_image(image.clone(), 1, Faults { rules, ..Faults::default() }));
+        block_on(&disk, &mut sim, None, agree(&disk, ids(), false)).unwrap();
+        assert_eq!(
+            block_on(&disk, &mut sim, None, reopened(&disk)).1.groups[&GROUP].entries.len(),
+            1,
+            "read {nth}"
+        );
+    }
+}
+
 /// Runs random epochs and lone records. Returns the parts of each epoch; one that was not appended has no indexes.
 fn run_epochs(
     directory: &mut Directory,
@@ -190,7 +230,7 @@ fn a_crash_keeps_an_epoch_in_all_logs_or_in_none() {
                 let disk = Disk::new();
                 sim.halt_after(Some(sim.completed() + operations));
                 let start = async {
-                    agree(&disk, ids()).await.unwrap();
+                    agree(&disk, ids(), false).await.unwrap();
                     drop(Wal::open(&disk, LogId(rng.u32(..LOGS as u32)), Options::tiny()).await.unwrap());
                 };
                 _ = (operations > 0).then(|| run_until(&disk, &mut sim, None, start));

@@ -130,7 +130,7 @@ impl<C: Collector> Context<'_, C> {
             withheld.sort_unstable_by_key(|(index, _)| *index);
             self.collector.flights().restore(part.flight, withheld.iter().copied());
             if delivery.since.plus_millis(timeout_ms) <= now || self.cluster.routes.is_retired(part.group) {
-                // Recovery executes it.
+                // Its group still executes it, if need be through recovery.
                 self.collector.counters().retries_given_up += withheld.len() as u64;
                 self.collector.give_up(part.flight, ReplyError::Unknown);
                 delivery.step = Step::Ended;
