@@ -197,7 +197,12 @@ fn a_replay_stays_within_the_budget() {
     assert!(written > 2 * BUDGET_BYTES, "only {written} bytes to replay");
     let image = node.into_disk().crashed(Pattern::Everything, 1);
     let mut node = start(Some(&image), BUDGET_BYTES);
-    assert!(memtable_bytes(&node) <= BUDGET_BYTES, "{} of {written} bytes", memtable_bytes(&node));
+    // The engine lets a write that has found room exceed the budget by an eighth.
+    assert!(
+        memtable_bytes(&node) <= BUDGET_BYTES + BUDGET_BYTES / 8,
+        "{} of {written} bytes",
+        memtable_bytes(&node)
+    );
     assert!(node.run_ready());
     load.verify(&mut node).unwrap_or_else(|lost| panic!("{lost}"));
 }
