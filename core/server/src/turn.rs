@@ -182,7 +182,7 @@ impl Core {
         assert!(core.0 < cores, "core {core} of {cores}");
         let (live, neighbours) = (settings.live.seen(), settings.neighbours.as_ref());
         admin::configure_groups(&mut owner, &live, &settings);
-        if neighbours.is_none() && cores > 1 {
+        if neighbours.is_none() {
             owner.use_epochs();
         }
         let seed = seed_of(&settings.run_id, core);

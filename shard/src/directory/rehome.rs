@@ -104,7 +104,9 @@ pub fn rehome<'a>(
             let there = log_ids(disk).await?;
             for gone in (0..layout.cores).map(CoreId) {
                 let log = LogId(gone.0.into());
-                if there.contains(&log) && !disk.list(&dir_of(log)).await?.is_empty() {
+                // An empty directory would look like a missing file to the agreement.
+                let may_be_empty = !super::may_have_epochs(&layout);
+                if there.contains(&log) && (may_be_empty || !disk.list(&dir_of(log)).await?.is_empty()) {
                     continue;
                 }
                 let groups: Vec<String> = layout.groups_on(gone).iter().map(GroupId::to_string).collect();

@@ -64,8 +64,11 @@ pub struct EpochPart {
 }
 
 impl Groups {
-    /// Lets this core take part in commit epochs. All cores of a standalone node must do so, or none.
+    /// Lets this core take part in commit epochs, if its directory allows them. Only a standalone node may call it, on all cores.
     pub fn use_epochs(&mut self) {
+        if !crate::directory::may_have_epochs(&self.env.layout) {
+            return;
+        }
         let seat = Seat::take(self.env.peers.cluster_view.clone(), self.env.core, self.env.layout.cores);
         let (admission, watched) = (Admission::Open, self.member_ids.clone());
         self.env.epochs = Some(Epochs {

@@ -232,11 +232,14 @@ impl<C: Collector> Context<'_, C> {
         let open = &mut self.rounds().open;
         let (parts, with_results) = (std::mem::take(&mut open.parts), std::mem::take(&mut open.with_results));
         (open.window_count, open.command_count, open.bytes) = (0, 0, 0);
+        if parts.is_empty() {
+            return;
+        }
         let parsed = self.clock.counter();
         parts
             .iter()
             .for_each(|part| self.collector.flights().get_mut(part.flight).timing.mark(Stage::Parse, parsed));
-        self.collector.counters().rounds += u64::from(!parts.is_empty());
+        self.collector.counters().rounds += 1;
         self.send_parts(parts, (self.clock.now.mono, with_results), link, timeout_ms);
     }
 
