@@ -151,21 +151,22 @@ fn start(cores: usize, groups: usize, wal: pinion_wal::Options) -> Node {
 /// one turn per millisecond, and receives one pipeline on each of 12 connections before it.
 fn scaled(operation: Operation, cores: usize, groups: usize, pipeline: usize) {
     const ARRIVALS: usize = 12;
-    /// A connection is used again after this many milliseconds, when its replies have arrived.
-    const CYCLE: usize = 8;
     const REQUESTS_MIN: usize = 40_000;
+    // A connection is used again after this many milliseconds, when its replies have arrived. A pipeline may wait for two
+    // commit epochs, which take several turns each.
+    let cycle = if cores == 1 { 8 } else { 12 };
     // The simulated disk is slow to fill large segments.
     let mut node = start(cores, groups, pinion_wal::Options { segment_bytes: 4 << 20, ..Default::default() });
-    let clients = Vec::from_iter((0..cores * ARRIVALS * CYCLE).map(|number| node.connect(number % cores)));
+    let clients = Vec::from_iter((0..cores * ARRIVALS * cycle).map(|number| node.connect(number % cores)));
     let per_round = cores * ARRIVALS * pipeline;
-    let rounds = (REQUESTS_MIN / per_round).max(CYCLE);
+    let rounds = (REQUESTS_MIN / per_round).max(cycle);
     let mut run = |operation: Operation| {
         let replies = operation.replies(1);
         let replies = &replies[..replies.len() / PIPELINE * pipeline];
-        for round in 0..rounds + CYCLE {
-            let clients = &clients[round % CYCLE * cores * ARRIVALS..][..cores * ARRIVALS];
+        for round in 0..rounds + cycle {
+            let clients = &clients[round % cycle * cores * ARRIVALS..][..cores * ARRIVALS];
             for (number, &client) in clients.iter().enumerate() {
-                assert!(round < CYCLE || node.take_received(client) == replies, "wrong or late replies");
+                assert!(round < cycle || node.take_received(client) == replies, "wrong or late replies");
                 if round < rounds {
                     let first = round * per_round + number * pipeline;
                     let requests = (first..first + pipeline).flat_map(|number| operation.request(number, 1));
