@@ -154,7 +154,7 @@ fn scaled(operation: Operation, cores: usize, groups: usize, pipeline: usize) {
     const REQUESTS_MIN: usize = 40_000;
     // A connection is used again after this many milliseconds, when its replies have arrived. A pipeline may wait for two
     // commit epochs, which take several turns each.
-    let cycle = if cores == 1 { 8 } else { 12 };
+    let cycle = if cores == 1 { 8 } else { 24 };
     // The simulated disk is slow to fill large segments.
     let mut node = start(cores, groups, pinion_wal::Options { segment_bytes: 4 << 20, ..Default::default() });
     let clients = Vec::from_iter((0..cores * ARRIVALS * cycle).map(|number| node.connect(number % cores)));
