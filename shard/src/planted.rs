@@ -93,7 +93,6 @@
 //! | `part-not-held` | a log acknowledges its part of a commit epoch before the other parts are durable |
 //! | `epoch-ignores-lock` | a window joins a commit epoch although one of its keys is locked |
 //! | `lock-passes-part` | a lock is granted before its core has logged the part of a closed epoch |
-//! | `read-misses-release` | a turn answers reads before it looks for the release of an epoch |
 //! | `unlocked-key-set` | a script sets a key that it has not locked |
 
 mod tests {

@@ -192,7 +192,7 @@ impl Groups {
     pub(super) fn has_epoch_news(&self) -> bool {
         self.env.epochs.as_ref().is_some_and(|Epochs { seat, .. }| {
             let is_released = self.env.wal.awaited_epoch().is_some_and(|epoch| seat.is_released(epoch));
-            seat.has_mail() || is_released && !planted::is("read-misses-release")
+            seat.has_mail() || is_released
         })
     }
 

@@ -17,7 +17,6 @@
 //! | `torn-acknowledged-cut` | damage to acknowledged records is cut off as if it were a torn tail |
 //! | `incomplete-epoch-kept` | recovery keeps the parts of a commit epoch that one log lacks |
 //! | `kept-epoch-not-marked` | recovery leaves a kept part in doubt, and the next one judges it again |
-//! | `damaged-log-lacks-epoch` | recovery cuts an epoch whose part in another log is damaged |
 //! | `acceptance-for-ever` | what was damaged after an acceptance counts as accepted too |
 //! | `unreadable-refuses-the-log` | a sector that cannot be read keeps the whole log from opening |
 //! | `shared-file-removed-early` | a file on a volume is removed with its first link |

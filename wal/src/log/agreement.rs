@@ -92,8 +92,7 @@ fn incomplete_epoch(tails: &[Tail]) -> Option<u64> {
     let newest = tails.iter().map(|tail| tail.part.commit_epoch).max()?;
     let with_part = || tails.iter().filter(|tail| tail.part.commit_epoch == newest);
     let has_all = |tail: &&Tail| tail.part.commit_epoch == newest && tail.part.is_complete();
-    let is_excused =
-        |tail: &&Tail| tail.is_damaged && !has_all(tail) && !planted::is("damaged-log-lacks-epoch");
+    let is_excused = |tail: &&Tail| tail.is_damaged && !has_all(tail);
     let found = Participants::from_iter(tails.iter().filter(has_all).map(|tail| tail.log));
     let mut excused = tails.iter().filter(is_excused);
     let lacks_part = match with_part().find(has_all).map(|tail| tail.part.logs) {

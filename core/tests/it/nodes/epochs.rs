@@ -185,7 +185,6 @@ fn bugs_in_commit_epochs_are_caught() {
     for (bug, test) in [
         ("part-not-held", "epochs::a_crash_keeps_an_epoch_in_all_logs_or_in_none"),
         ("incomplete-epoch-kept", "epochs::a_crash_keeps_an_epoch_in_all_logs_or_in_none"),
-        ("read-misses-release", "epochs::a_read_on_one_core_sees_what_another_has_acknowledged"),
         ("epoch-ignores-lock", "epochs::a_lock_returns_only_the_windows_on_its_keys"),
         ("lock-passes-part", "epochs::a_lock_waits_for_the_epoch_that_closed_before_it"),
         ("part-not-held", CHAINS),

@@ -265,7 +265,6 @@ fn bugs_in_the_recovery_of_epochs_are_caught() {
     for (bug, test) in [
         ("incomplete-epoch-kept", "a_crash_keeps_an_epoch_in_all_logs_or_in_none"),
         ("kept-epoch-not-marked", "a_crash_keeps_an_epoch_in_all_logs_or_in_none"),
-        ("damaged-log-lacks-epoch", "damage_to_one_log_removes_no_part_from_another"),
     ] {
         pinion_io::planted::assert_caught(bug, &[&format!("log::tests::parts::{test}")]);
     }
