@@ -1,9 +1,9 @@
 //! The torture test with a power cut at each kill, so that the disk loses unsynced writes.
 //!
 //! The server and its I/O ring are real, and only the [`disk`] is simulated. At a cut, the disk
-//! stops responding and the server is killed. The seed decides which unsynced writes survive: none,
-//! all, a random half, or torn sectors. The server then restarts on what is left. A cut also
-//! follows a clean shutdown.
+//! stops responding, and the server is killed a moment later. The seed decides which unsynced writes
+//! survive: none, all, a random half, or torn sectors. The server then restarts on what is left. A
+//! cut also follows a clean shutdown.
 //!
 //! The model depends on a kernel behavior that was found by experiment: a write with `RWF_DSYNC`
 //! reaches the file system as one write whose flags have `O_DSYNC`, without a separate sync.
@@ -14,6 +14,7 @@ mod fuse;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fmt, io};
 
 use clap::Args;
@@ -26,6 +27,9 @@ use crate::process::Running;
 
 /// What the server may use when nothing else is said: the disk lies in memory, and a log is as large as memory allows.
 const MEMORY: [&str; 2] = ["--memory", "512MiB"];
+
+/// The server outlives its disks by up to this long. So it has time to acknowledge a write that no disk has confirmed.
+const OUTLIVES_MS_MAX: u64 = 200;
 
 /// The run, as flags.
 #[derive(Clone, Debug, Args)]
@@ -176,7 +180,11 @@ impl Ground for Bench {
     }
 
     fn kill(&mut self, running: Running) -> io::Result<()> {
-        self.cut(|devices| running.kill_and(|| drop(devices)))
+        let outlives = Duration::from_millis(self.rng.u64(0..=OUTLIVES_MS_MAX));
+        self.cut(|devices| {
+            std::thread::sleep(outlives);
+            running.kill_and(|| drop(devices))
+        })
     }
 
     fn rest(&mut self) {
