@@ -223,7 +223,7 @@ pub const SETTINGS: &[Setting] = &[
         "groups",
         Kind::Count,
         "N",
-        "4 per core",
+        "4 per core, or fewer above 8 cores",
         "Initial number of Raft groups that hold data. Splits and merges change the number later. \
          After the first start, keep this value or omit it",
     )

@@ -29,9 +29,6 @@ use crate::Admission;
 use crate::clock::RESERVED_TIMESTAMPS;
 use crate::key_set::KeySet;
 
-/// An epoch with this many commands takes no further round. A round is far smaller than the rest of the reserve.
-const COMMANDS_MAX: u64 = RESERVED_TIMESTAMPS / 2;
-
 /// The windows that an origin has collected in one turn.
 #[derive(Debug)]
 pub struct PostedRound {
@@ -40,6 +37,12 @@ pub struct PostedRound {
     pub parts: Vec<PostedPart>,
     /// The windows that could not join an epoch, once the round has returned.
     pub dropped: Windows,
+}
+
+impl PostedRound {
+    fn command_count(&self) -> u64 {
+        self.parts.iter().map(|part| u64::from(part.batch.count())).sum()
+    }
 }
 
 /// The commands of a round for one group.
@@ -78,6 +81,7 @@ struct Offer {
 pub(crate) struct Mail {
     /// Its part of the closed epoch, in the order of the rounds.
     pub batches: Vec<(GroupId, BatchBuf)>,
+    pub bytes: usize,
     /// The number of that epoch, and the logs that have a part of it.
     pub epoch: u64,
     pub logs: Participants,
@@ -191,8 +195,8 @@ impl Seat {
         waiting.iter().position(|round| round.id == *id).and_then(|at| waiting.remove(at)).is_some()
     }
 
-    /// Closes an epoch of about `bytes_max`, if one can begin. Adds the cores that get mail to `to_wake`. Returns true if
-    /// rounds wait for a condition that no core announces.
+    /// Closes an epoch, if one can begin. It takes no further round once one of its parts has `bytes_max`.
+    /// Adds the cores that get mail to `to_wake`. Returns true if rounds wait for a condition that no core announces.
     pub(crate) fn close(
         &self,
         has_timestamps: impl FnOnce() -> bool,
@@ -207,18 +211,17 @@ impl Seat {
             return true;
         }
         state.owners.clear();
-        let (mut bytes, mut commands) = (0, 0);
+        let (mut is_full, mut commands) = (false, 0);
         for _ in 0..state.waiting.len() {
             let mut round = state.waiting.pop_front().expect("they were counted");
-            let dropped =
-                (bytes < bytes_max && commands < COMMANDS_MAX).then(|| state.judge(&round)).flatten();
-            match dropped {
+            let count = round.command_count();
+            is_full |= commands + count > RESERVED_TIMESTAMPS;
+            match (!is_full).then(|| state.judge(&round)).flatten() {
                 None => state.waiting.push_back(round),
                 Some(0) => {
+                    commands += count;
                     for PostedPart { group, batch, .. } in round.parts {
-                        (bytes, commands) =
-                            (bytes + batch.as_bytes().len(), commands + u64::from(batch.count()));
-                        state.add_to_part(group, batch);
+                        is_full |= state.add_to_part(group, batch) >= bytes_max;
                     }
                 }
                 Some(dropped) => {
@@ -297,12 +300,15 @@ impl State {
         (dropped != 0 || !is_throttled).then_some(dropped)
     }
 
-    fn add_to_part(&mut self, group: GroupId, batch: BatchBuf) {
+    /// Returns the bytes of that part.
+    fn add_to_part(&mut self, group: GroupId, batch: BatchBuf) -> usize {
         let core = self.offers[&group].core;
-        let batches = &mut self.slot(core).mail.batches;
-        batches.push((group, batch));
-        if batches.len() == 1 {
+        if self.slot(core).mail.batches.is_empty() {
             self.owners.push(core);
         }
+        let mail = &mut self.slot(core).mail;
+        mail.bytes += batch.as_bytes().len();
+        mail.batches.push((group, batch));
+        mail.bytes
     }
 }

@@ -25,7 +25,7 @@ use super::env::POLL_MS;
 use crate::Admission;
 use crate::cluster_view::epochs::{Mail, PostedRound, Seat, Terms};
 
-/// An epoch takes no further round once it has the bytes of so many full [rounds](super::rounds) of one log.
+/// An epoch takes no further round once one of its parts has the bytes of so many full [rounds](super::rounds).
 const FULL_ROUNDS_MAX: usize = 4;
 
 /// What one core knows about the epochs.
@@ -108,7 +108,7 @@ impl Groups {
             self.close_epoch();
         }
         let seat = &self.env.epochs.as_ref()?.seat;
-        let Mail { batches, epoch, logs, returned } = seat.has_mail().then(|| seat.take_mail())?;
+        let Mail { batches, epoch, logs, returned, .. } = seat.has_mail().then(|| seat.take_mail())?;
         Some((EpochPart { epoch, logs, batches }, returned))
     }
 

@@ -34,8 +34,14 @@ const FEATURE_LEVEL_REPLICATED: u32 = 2;
 const FEATURE_LEVEL_JOINED: u32 = 3;
 /// The incarnation of replicas that were bootstrapped.
 pub const FIRST_INCARNATION: u16 = 1;
-/// Data groups per core, unless the first start says otherwise.
-pub const DATA_GROUPS_PER_CORE: u32 = 4;
+/// The number of data groups, unless the first start says otherwise. Every core gets as many as the others.
+///
+/// Each group adds a batch to every round, so a node with many cores has fewer groups on each.
+#[must_use]
+pub fn default_group_count(cores: u16) -> u32 {
+    let cores = u32::from(cores.clamp(1, CORES_MAX));
+    cores * (32 / cores).clamp(1, 4)
+}
 
 /// A data group and the slots it owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +124,7 @@ impl Layout {
     /// When the numbers are outside their limits.
     #[must_use]
     pub fn found(wanted: &Wanted) -> Self {
-        let count = wanted.groups.unwrap_or(DATA_GROUPS_PER_CORE * u32::from(wanted.cores));
+        let count = wanted.groups.unwrap_or_else(|| default_group_count(wanted.cores));
         assert!((1..=DATA_GROUPS_MAX).contains(&count) && (1..=CORES_MAX).contains(&wanted.cores));
         let first_slot = |position: u32| {
             u16::try_from((position * u32::from(SLOT_COUNT)).div_ceil(count))
@@ -298,6 +304,12 @@ mod tests {
             let by_core: usize = (0..cores).map(|core| layout.groups_on(CoreId(core)).len()).sum();
             assert_eq!(by_core, layout.groups.len() + 2);
         }
+    }
+
+    #[test]
+    fn many_cores_get_fewer_groups_each() {
+        let counts = [1, 2, 8, 10, 16, 17, 64].map(|cores| Layout::found(&wanted(cores, None)).groups.len());
+        assert_eq!(counts, [4, 8, 32, 30, 32, 17, 64]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use pinion_io::crypto::Keys;
 use pinion_io::disk::direct::DirectDisk;
 use pinion_node::{Directory, LOCK_FILE};
 use pinion_shard::directory::recovery::Restore;
-use pinion_state::layout::{Bootstrap, DATA_GROUPS_PER_CORE, MARKER};
+use pinion_state::layout::{Bootstrap, MARKER, default_group_count};
 use pinion_state::limits::{DATA_GROUPS_MAX, MEMBERS_MAX, REPLICATION_FACTOR};
 use pinion_state::{ClusterId, NodeId};
 
@@ -36,7 +36,7 @@ pub struct Options {
     /// Restore the last point at or before this time, such as 2030-01-31T12:00:00Z. Default: the newest
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<i64>,
-    /// Data groups of the new cluster. Default: 4 for each CPU
+    /// Data groups of the new cluster. Default: 4 for each CPU, or fewer above 8 CPUs
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(DATA_GROUPS_MAX)))]
     groups: Option<u32>,
     /// Replicas of each group, once the cluster has that many nodes
@@ -101,8 +101,7 @@ pub(super) fn run(options: &Options) -> Result<String, String> {
     let (dir, shown) = (&options.data_dir, options.data_dir.display());
     let repository = options.access.open(&options.from, false)?;
     let (chosen, begun) = (choose(&repository, options.at)?, interrupted(dir)?);
-    let default_groups =
-        (DATA_GROUPS_PER_CORE * pinion_runtime::pin::available().len() as u32).clamp(1, DATA_GROUPS_MAX);
+    let default_groups = default_group_count(pinion_runtime::pin::available().len() as u16);
     // An archive may have added points since the interruption.
     let (name, groups) =
         begun.clone().unwrap_or_else(|| (chosen.clone(), options.groups.unwrap_or(default_groups)));
