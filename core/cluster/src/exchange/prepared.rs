@@ -187,12 +187,18 @@ impl<C: Collector> Context<'_, C> {
                 round.parts.iter().for_each(|part| link.forget(part.group, *id));
             }
             if has_ended {
-                round.parts.iter().for_each(|part| self.collector.flights().release(part.flight));
+                round.parts.drain(..).for_each(|part| self.end_part(part));
+            } else {
+                first_due = Mono::earliest([first_due, round.next_deadline()]);
             }
-            first_due = Mono::earliest([first_due, round.next_deadline()]);
             !has_ended
         });
         (self.rounds().sent, self.rounds().due) = (sent, first_due);
+    }
+
+    fn end_part(&mut self, part: Part<C::Recipient>) {
+        self.collector.flights().release(part.flight);
+        self.state.spare.give(part.batch.into_bytes());
     }
 
     /// Queues a batch for the leader of a group. Its replies go to `flight`.

@@ -59,11 +59,11 @@ impl<C: Collector> Context<'_, C> {
         let round = self.rounds().sent.remove(&posted.id).expect("no group has answered it");
         let decision = Vote { dropped: posted.dropped, ..Vote::default() };
         let mut parts = Vec::new();
-        for (part, PostedPart { keys, .. }) in round.parts.iter().zip(posted.parts) {
-            self.return_windows(part, decision);
-            parts.extend(self.take_remainder(part, &keys, decision));
+        for (part, PostedPart { keys, .. }) in round.parts.into_iter().zip(posted.parts) {
+            self.return_windows(&part, decision);
+            parts.extend(self.take_remainder(&part, &keys, decision));
             self.rounds().by_flight[part.flight as usize] = None;
-            self.collector.flights().release(part.flight);
+            self.end_part(part);
         }
         self.send_parts(parts, (round.since, round.with_results), link, timeout_ms);
     }
