@@ -70,6 +70,7 @@ mod transactions;
 mod users;
 mod vacancies;
 mod validated_reads;
+mod window_reads;
 
 use pinion_server_testkit::{Cluster, ClusterClient, NodeOptions};
 use pinion_state::limits::{ELECTION_TICKS, TICK_MS};

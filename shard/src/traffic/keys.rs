@@ -1,6 +1,6 @@
 //! Finds the keys of a sampled request.
 //!
-//! A command counts for each key that it names, and as a write if it is logged. A transaction across
+//! A command counts for each key that it names, and as a write if it may change any. A transaction across
 //! groups, or a script, counts a read for each key that it fetches and a write for each that it changes.
 
 use pinion_state::operation::transaction::{Commit, Decoded, Fetch, Peek, Prepare, RowName, Stage};
@@ -47,6 +47,9 @@ pub(super) fn for_each_key(source: Source<'_>, name: &mut Vec<u8>, each: &mut dy
         (Some(_), _) => {}
         (None, Source::Read(read)) => read.for_each_key(|key| each(key, false)),
         (None, Source::Command(command)) => _ = Program::Command(command).for_each_key(|key| each(key, true)),
-        (None, Source::Operation(operation)) => operation.for_each_key(|key| each(key, true)),
+        (None, Source::Operation(operation)) => {
+            let is_write = operation.writes();
+            operation.for_each_key(|key| each(key, is_write))
+        }
     }
 }

@@ -678,10 +678,17 @@ impl Apply {
     fn prefetch_operations(&self, window: &mut [Opened<'_>]) {
         let mut prefetches = [const { None }; PREFETCH_COMMANDS];
         for (opened, prefetch) in window.iter_mut().zip(&mut prefetches) {
-            if let Work::Program(Program::Operation(operation)) = opened.work
-                && let Some((first, is_only)) =
-                    Prefetch::of_operation(self.tree(), opened.item.env.keyspace, operation)
-            {
+            let (tree, keyspace) = (self.tree(), opened.item.env.keyspace);
+            let first = match opened.work {
+                Work::Program(
+                    Program::Operation(operation) | Program::Read(crate::Read::Operation { operation }),
+                ) => Prefetch::of_operation(tree, keyspace, operation),
+                Work::Program(Program::Read(read)) => {
+                    read.single_key().map(|key| (Prefetch::new(tree, keyspace, key, None), true))
+                }
+                _ => None,
+            };
+            if let Some((first, is_only)) = first {
                 opened.only_key = is_only.then_some(first.key);
                 *prefetch = Some(first);
             }

@@ -156,6 +156,8 @@ pub const WAIT_MS_MAX: u64 = 2_000;
 pub(crate) const SESSIONS_MAX: usize = 4_096;
 /// Bytes of replies that the groups of a core keep for retries. Each group has an equal share.
 pub const REPLY_CACHE_BYTES_MAX: usize = 16 << 20;
+/// No core refuses or drops a reply up to this length: an error would be no shorter.
+pub const SHORT_REPLY_BYTES: usize = 256;
 /// The least share of a group.
 pub(crate) const REPLY_CACHE_BYTES_MIN: usize = 4 << 10;
 
@@ -172,6 +174,8 @@ pub const APPLY_CELL_BYTES_KEPT: usize = 256 << 10;
 pub const READ_BYTES_MAX: usize = BATCH_BYTES_MAX;
 /// A server streams a longer reply, if its command allows that.
 pub const WHOLE_REPLY_BYTES_MAX: usize = 4 << 20;
+/// The same for a read in a commit epoch. Its reply cannot be refused, so many long ones would pause the writes.
+pub(crate) const LOGGED_READ_BYTES_MAX: usize = 16 << 10;
 /// A chunk of such a reply ends with the element that reaches this size.
 pub const REPLY_CHUNK_BYTES: usize = 256 << 10;
 /// Rows that such a read asks the disk for at the same time.

@@ -44,6 +44,7 @@ use pinion_runtime::budget::memory_budget::{Budgets, Transit, Urgency};
 use pinion_runtime::outbox::LARGE_BUFFERS_MAX;
 use pinion_runtime::{ConnId, Outbox};
 use pinion_shard::Copies;
+pub(super) use pinion_state::limits::SHORT_REPLY_BYTES;
 use pinion_state::{
     Change, CoreId, Displaced, Interest, Milestone, OwnedReply, Replies, Reply, ReplyError, ReplyTo, Since,
 };
@@ -65,9 +66,6 @@ const SCRATCH_BYTES_MAX: usize = 256 << 10;
 const BUFFERS_MAX: usize = 128;
 /// A core is never crowded with fewer unanswered commands.
 const AWAITED_MIN: usize = 1 << 10;
-
-/// Replies up to this length are never refused: an error would be no shorter.
-pub(super) const SHORT_REPLY_BYTES: usize = 256;
 
 pub(super) fn refuse(encoder: &mut Encoder<'_>) {
     // The words are the same for every command.

@@ -149,7 +149,7 @@ impl Core {
         combined: Combined,
         missing: usize,
     ) -> u32 {
-        self.count_in_window(conn);
+        self.count_in_window(conn, false);
         let order = &mut self.connection_mut(conn).order;
         (order.has_divided, order.spread_writes) = (true, LOCAL_WRITES_MIN);
         let divided = Divided { conn, waiter, operation, missing, combined, failure: None };

@@ -58,12 +58,12 @@ impl Core {
         for (conn, rerun) in reruns {
             let (waiter, keyspace, operation) = match rerun {
                 Rerun::Job { waiter, keyspace, operation } => (waiter, keyspace, operation),
-                Rerun::Write { waiter, keyspace, operation, is_job: true } => {
+                Rerun::InWindow { waiter, keyspace, operation, is_job: true } => {
                     let job = Job::of_operation(&self.coordinator.link, keyspace, operation);
                     self.start_job(conn, job, waiter, Position::of(last_writer.replace(conn) != Some(conn)));
                     continue;
                 }
-                Rerun::Write { waiter, keyspace, operation, is_job: false } => {
+                Rerun::InWindow { waiter, keyspace, operation, is_job: false } => {
                     self.send_step(conn, keyspace, operation, waiter);
                     continue;
                 }

@@ -3,12 +3,15 @@
 //! Consecutive writes form a [window](pinion_cluster::exchange::prepared), and consecutive reads are
 //! [validated](crate::connection::router). A run of one kind waits for the replies to a run of the other. Both need
 //! feature level 3.
+//!
+//! Each such wait for a write costs a sync. So on a standalone node, short reads join the window before them. They
+//! are logged with it, and execute at their place in its commit epoch.
 
 use pinion_cluster::coordinator::{Job, Position};
 use pinion_cluster::exchange::prepared::{WINDOW_BYTES_MAX, WindowWrite};
 use pinion_cluster::routing::route::Route;
 use pinion_cluster::waiter::Waiter;
-use pinion_command::{Action, CommandId, Keyed, KeyedKind, Span};
+use pinion_command::{Action, Class, CommandId, Keyed, KeyedKind, Span};
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_state::members::Level;
@@ -38,7 +41,15 @@ fn is_plain_read(action: &Action<'_>) -> bool {
     }
 }
 
-/// Whether the reply to a write depends on the data.
+#[inline]
+fn is_read(program: &Program<'_>) -> bool {
+    match program {
+        Program::Operation(operation) => !operation.writes(),
+        program => matches!(program, Program::Read(_)),
+    }
+}
+
+/// Whether the reply to a command depends on the data.
 #[inline]
 pub(super) const fn has_result(action: &Action<'_>) -> bool {
     !matches!(
@@ -87,14 +98,35 @@ impl Core {
             // A read that runs again would have to be tracked again.
             let may_validate =
                 connection.session.client.tracking.is_none() && connection.replica_reads.is_none();
+            if may_validate && self.admits_read_to_window(conn, command, (action, request)) {
+                return Some((Run::Window, Way::Window(span)));
+            }
             return may_validate.then_some((Run::Reads, Way::Validated(span)));
         }
         let joins = self.bytes_in_window(command, action, request).is_some()
             && self.connections.router.rounds.admits(&self.cluster, route.group, self.clock.now.mono);
         let is_local = route.core == self.settings.core;
-        let spread_writes = &mut self.connection_mut(conn).order.spread_writes;
-        *spread_writes = if is_local { spread_writes.saturating_sub(1) } else { LOCAL_WRITES_MIN };
+        let order = &mut self.connection_mut(conn).order;
+        order.spread_writes = if is_local { order.spread_writes.saturating_sub(1) } else { LOCAL_WRITES_MIN };
+        order.reads_in_a_row = 0;
         joins.then_some((Run::Window, Way::Window(span)))
+    }
+
+    /// Whether a read joins the open window of its connection. Its reply must be one value, which can be streamed.
+    /// It counts as a [take](crate::connection::conn::takes), because it cannot run again.
+    #[inline]
+    fn admits_read_to_window(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        (action, request): (&Action<'_>, &Request<'_>),
+    ) -> bool {
+        self.connection_mut(conn).order.may_log_read()
+            && self.owner.uses_epochs()
+            && command.has(Class::CHEAP)
+            && matches!((action, request.len()), (Action::Read(_) | Action::Operation(_), ..=3))
+            && self.has_room_in_run(conn, Run::Window, action, request)
+            && self.connections.router.may_take(conn)
     }
 
     /// Whether a run that continues can take another command.
@@ -121,7 +153,7 @@ impl Core {
         }
     }
 
-    /// Adds a write to the window of its connection.
+    /// Adds a command to the window of its connection.
     pub(super) fn join_window(
         &mut self,
         conn: ConnId,
@@ -131,14 +163,15 @@ impl Core {
     ) {
         let (place, mut positions) = (self.cluster.routes.place_of(span.first()), SmallVec::<u64, 4>::new());
         action.for_each_key(|key| positions.push(key.position().0));
-        self.count_in_window(conn);
+        self.count_in_window(conn, is_read(program));
         self.add_to_window(conn, (place, program, &positions), has_result(action), recipient);
     }
 
     /// Counts a command that has just taken its place in the pipeline, and now joins a window.
     #[inline]
-    pub(super) fn count_in_window(&mut self, conn: ConnId) {
-        self.connections.router.counters.writes += 1;
+    pub(super) fn count_in_window(&mut self, conn: ConnId, is_read: bool) {
+        let counters = &mut self.connections.router.counters;
+        *(if is_read { &mut counters.reads } else { &mut counters.writes }) += 1;
         let Connection { order, ring, .. } = self.connection_mut(conn);
         if ring.len() == 1 {
             (order.has_failed_window, order.has_divided) = (false, false);
@@ -160,34 +193,26 @@ impl Core {
         let keyspace = Keyspace::of_database(connection.session.client.database);
         // A reply must not precede the events and invalidations of its write.
         let has_result = has_result || router.feed.interest.events || router.feed.interest.keys;
-        let is_share = matches!(recipient, Waiter::Share { .. });
+        let needs_round = matches!(recipient, Waiter::Share { .. }) || is_read(program);
         let write =
-            WindowWrite { conn, keyspace, place, program, positions, has_result, is_share, recipient };
+            WindowWrite { conn, keyspace, place, program, positions, has_result, needs_round, recipient };
         let (link, timeout_ms) = (self.coordinator.link.clone(), self.live.request_timeout_ms);
         self.exchange().join_window(&write, &link, timeout_ms);
     }
 
-    /// Sends a write whose window has come back.
-    pub(super) fn send_step(
-        &mut self,
-        conn: ConnId,
-        keyspace: Keyspace,
-        operation: OperationBuf,
-        waiter: Waiter,
-    ) {
-        let flights = &mut self.connections.router.flights;
-        match self.cluster.routes.owner_of(Span::of_operation(operation.as_operation()).slots()) {
-            Some(route) => {
-                _ = self.exchange.operate(
-                    &self.cluster,
-                    route,
-                    keyspace,
-                    operation.as_operation(),
-                    waiter,
-                    flights,
-                )
+    /// Sends a command whose window has come back.
+    pub(super) fn send_step(&mut self, conn: ConnId, keyspace: Keyspace, step: OperationBuf, waiter: Waiter) {
+        let (operation, flights) = (step.as_operation(), &mut self.connections.router.flights);
+        match self.cluster.routes.owner_of(Span::of_operation(operation).slots()) {
+            Some(route) if operation.writes() => {
+                _ = self.exchange.operate(&self.cluster, route, keyspace, operation, waiter, flights)
             }
-            None => self.run_as_job(conn, keyspace, operation, waiter),
+            Some(route) => {
+                let (read, mut buffer) = (operation.as_read(), Vec::new());
+                let read = if keyspace.id == 0 { read } else { read.in_database(keyspace.id, &mut buffer) };
+                self.exchange.read(&self.cluster, route, &read, waiter, flights);
+            }
+            None => self.run_as_job(conn, keyspace, step, waiter),
         }
     }
 

@@ -68,13 +68,17 @@ fn a_reply_to_a_gateway_does_not_wait_for_other_requests() {
     assert_eq!(received(&mut scene, link), "", "the write was not slow");
 }
 
+/// A GET joins the window before it, and an LINDEX does not.
 #[test]
 fn only_a_long_pipeline_of_alternating_reads_and_writes_takes_locks() {
-    for (pairs, takes_locks) in [(8, false), (32, true), (200, true)] {
+    let (get, other) = ("INCR @1, GET @2", "INCR @1, LINDEX @2 0");
+    for (pair, pairs, takes_locks) in
+        [(other, 8, false), (other, 32, true), (other, 200, true), (get, 200, false)]
+    {
         let mut scene = two_cores(471);
-        let replies = scene.ask(0, &vec!["INCR @1, GET @2"; pairs].join(", "));
+        let replies = scene.ask(0, &vec![pair; pairs].join(", "));
         assert!(replies.ends_with(&format!(":{pairs} $-1")), "{replies}");
-        assert_eq!(counted(&scene, |it| it.transactions) > 0, takes_locks, "{pairs}");
+        assert_eq!(counted(&scene, |it| it.transactions) > 0, takes_locks, "{pairs} times {pair}");
     }
 }
 

@@ -43,6 +43,23 @@ fn a_pipeline_across_cores_waits_for_one_sync() {
     assert_eq!(scene.open_transactions(|_| true), 0);
 }
 
+/// Each log gets 15 values of 60 KB, which its part can hold. Together they exceed the limit of one part.
+#[test]
+fn the_size_of_an_epoch_grows_with_its_logs() {
+    let mut options = NodeOptions::small(2, 4, 498);
+    (options.shard, options.rows) = Default::default();
+    options.world.receive_bytes_max = 1 << 30;
+    let mut scene = standalone(options);
+    slow_disk(&mut scene.cluster, 0, 100);
+    let (begun, value) = (scene.cluster.now(), "x".repeat(60_000));
+    scene.send(0, "INCR {@1}first, INCR {@0}first");
+    wait(&mut scene, 10);
+    let clients = [(); 15].map(|()| scene.send(0, &format!("SET @1 {value}, SET @0 {value}")));
+    assert!(clients.into_iter().all(|client| scene.replies(client).as_deref() == Some("+OK +OK")));
+    let millis = scene.cluster.now().nanos_since(begun) / 1_000_000;
+    assert!(millis < 290, "{millis} ms");
+}
+
 /// D1, T15: the write after the part is lost with it, so it must not be acknowledged.
 #[test]
 fn a_crash_keeps_an_epoch_in_all_logs_or_in_none() {

@@ -170,6 +170,21 @@ fn no_reader_sees_a_part_of_a_block_that_meets_a_damaged_row() {
     }
 }
 
+#[test]
+fn a_read_of_a_damaged_row_in_a_window_halts_no_group() {
+    let (mut cluster, mut client, [first, damaged, beside]) = with_damaged_row(2);
+    let found = pipeline(&mut cluster, client, &format!("SET {beside} new; GET {damaged}; GET {first}"));
+    assert!(matches!(&found[1], Value::Error(error) if error.starts_with("IOERR")), "{found:?}");
+    assert_eq!(found[2], text("old"));
+    let core = cluster.node(0).expect("it runs").machines().next().expect("it has a core");
+    assert_eq!(core.counted().rounds, 1, "the reads have not joined the window");
+    for length in [4, 5] {
+        assert_eq!(pipeline(&mut cluster, client, &format!("APPEND {beside} x")), [Value::Int(length)]);
+        let image = crash_all(&mut cluster);
+        client = start_from(&mut cluster, &image);
+    }
+}
+
 /// Core 1 pauses shortly before its group halts, and core 0 closes an epoch meanwhile.
 #[test]
 fn a_group_that_halts_after_an_epoch_has_closed_holds_up_no_log() {

@@ -12,7 +12,7 @@ use crate::command::execute::Env;
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Operation, Program};
 use crate::replicated::rounds::Vote;
-use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo};
+use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo, Role};
 
 /// An entry that is being decoded.
 pub(super) struct Reading {
@@ -63,10 +63,11 @@ pub(super) struct Item {
 
 /// A decoded item.
 pub(super) enum Work<'d> {
+    /// Only a commit epoch has a [`Program::Read`].
     Program(Program<'d>),
     /// Any control but `Reap`, which is a program.
     Control(Control<'d>),
-    /// The deadline passed, so nothing is executed.
+    /// The deadline passed, or it is a read without a client. Nothing is executed.
     Late,
     /// It is not executed, and goes back to its origin.
     Displaced(Program<'d>),
@@ -98,6 +99,14 @@ impl Item {
             && matches!(Command::open(&data[self.span.clone()]), Ok(Command::Del { keys }) if keys.iter().next().is_none())
     }
 
+    /// Whether it is a read that is logged only to keep its place in a commit epoch.
+    #[inline]
+    fn is_read_in_epoch(&self, operation: Operation<'_>, data: &[u8]) -> bool {
+        self.is_identified
+            && !operation.writes()
+            && self.identity(data).is_some_and(|identity| identity.role == Role::Committed)
+    }
+
     /// Decodes the item. `data` is its entry.
     #[inline(always)]
     pub fn open<'d>(&self, data: &'d [u8]) -> Result<Work<'d>, BatchError> {
@@ -115,6 +124,14 @@ impl Item {
         };
         match work {
             Ok(Work::Program(program)) if self.is_displaced => Ok(Work::Displaced(program)),
+            Ok(Work::Program(Program::Operation(operation))) if self.is_read_in_epoch(operation, data) => {
+                // Nobody awaits it in a replay.
+                Ok(if self.is_reported {
+                    Work::Program(Program::Read(operation.as_read()))
+                } else {
+                    Work::Late
+                })
+            }
             work => work.map_err(|_| BatchError::Malformed { index: self.number }),
         }
     }

@@ -26,11 +26,10 @@ use super::store::{Performed, Store};
 use crate::command::execute::Footprint;
 use crate::command::operation::Program;
 use crate::command::tx::{Interrupt, Outcome, Pool, Tx};
-use crate::encoding::part::reply_of;
 use crate::limits::{
     APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX, APPLY_TRACKED_KEYS_MAX,
 };
-use crate::{BatchError, Kind, ReadFailure, Replies, Reply};
+use crate::{BatchError, Kind, ReadFailure, Replies, Reply, ReplyError};
 
 /// What the pipeline has done since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -413,13 +412,20 @@ impl Queued {
                         self.failures += 1;
                         Progress::Deferred
                     }
+                    // A read changes nothing, so it may fail alone.
+                    Some(Err(Interrupt::Failed(_)))
+                        if let Program::Read(_) = program_of(&self.data, &self.item) =>
+                    {
+                        answer(Reply::Error(ReplyError::Corrupt));
+                        return Ok(true);
+                    }
                     Some(Err(Interrupt::Failed(failure))) => return Err(failure.into()),
                     Some(Err(Interrupt::Aborted(_))) => unreachable!("only a session is aborted"),
                 },
                 Progress::Recalling(_) => unreachable!("a duplicate is not executed"),
                 Progress::Executed(mut outcome) | Progress::Writing(mut outcome) => {
                     if store.write_some(&mut outcome, env) {
-                        answer(reply_of(&outcome.reply));
+                        store.answer((|| program_of(&self.data, &self.item), env), &outcome.reply, answer);
                         return Ok(true);
                     }
                     self.progress = Progress::Writing(outcome);

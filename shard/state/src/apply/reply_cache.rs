@@ -14,7 +14,7 @@ use self::stored::StoredReplies;
 use super::decode::Item;
 use super::store::Store;
 use crate::encoding::part::{Part, parts, put_reply, reply_of};
-use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX};
+use crate::limits::{REPLY_CACHE_BYTES_MAX, SESSIONS_MAX, SHORT_REPLY_BYTES};
 use crate::operation::Argument;
 use crate::replicated::sessions::{Sessions, Verdict};
 use crate::transaction::round;
@@ -236,7 +236,10 @@ impl ReplyCache {
             // An attempt that only acknowledges an earlier one replies 0.
             reply => matches!(reply, Reply::Error(_) | Reply::Int(0)),
         };
-        if identity.role == Role::Attempt && took_nothing {
+        // A commit epoch has its origin in this process, which asks again only for long replies and errors.
+        let arrives =
+            item.to.is_some() && !matches!(reply, Reply::Error(_)) && value_bytes(reply) <= SHORT_REPLY_BYTES;
+        if identity.role == Role::Attempt && took_nothing || identity.role == Role::Committed && arrives {
             return;
         }
         let entry = self.entries.entry(key_of(&identity)).or_insert_with(|| {

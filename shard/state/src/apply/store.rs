@@ -23,7 +23,6 @@ use crate::command::operation::{Program, changes_pieces};
 use crate::command::tx::effects::PackedRows;
 use crate::command::tx::{Changes, Context, Interrupt, Outcome, StateUpdate, Tx};
 use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
-use crate::encoding::part::reply_of;
 use crate::encoding::row::{Row, RowError};
 use crate::limits::{
     APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, WITHHELD_TOMBSTONES_MAX,
@@ -367,7 +366,7 @@ impl Store {
         };
         // A program on the stack writes few rows, so they are written at once.
         while !self.write_changes(tx.changes(), env) {}
-        answer(reply_of(tx.reply_bytes()));
+        self.answer((|| program, env), tx.reply_bytes(), answer);
         self.recycle(tx);
         Ok(Performed::Done)
     }

@@ -13,10 +13,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Apply;
 use super::read::PendingRead;
+use super::store::Store;
+use crate::command::execute::Env;
 use crate::command::operation::transaction::{NextChunk, Nothing};
-use crate::command::operation::{Encode, hash, list, set, sorted_set, stream};
+use crate::command::operation::{Encode, Program, hash, list, set, sorted_set, stream};
 use crate::command::tx::{Chunks, Context, Interrupt, Stop};
-use crate::encoding::part::Part;
+use crate::encoding::part::{Part, reply_of};
 use crate::{OwnedReply, Read, ReadFailure, Reply, ReplyError};
 
 /// A replica keeps at most this many streamed replies, each for at most this long.
@@ -63,30 +65,61 @@ impl StreamedReplies {
 
     /// Keeps a read, and returns the reply that tells its origin so.
     pub fn open(&self, snapshot: Snapshot, context: Context, archive: Vec<u8>) -> OwnedReply {
-        let (env, group) = (context.env, snapshot.tree().id().0.into());
-        self.expire(env.time_ms);
-        let mut open = self.open.borrow_mut();
-        if open.len() >= OPEN_MAX {
+        self.expire(context.env.time_ms);
+        if self.open.borrow().len() >= OPEN_MAX {
             return Reply::Error(ReplyError::Overloaded).into();
         }
+        OwnedReply::Nested(self.insert(snapshot, context, archive))
+    }
+
+    fn insert(&self, snapshot: Snapshot, context: Context, archive: Vec<u8>) -> Vec<u8> {
+        let (env, group) = (context.env, snapshot.tree().id().0.into());
         self.opened.update(|count| count + 1);
         // The hash keeps a request from before a restart from matching another read.
         let words = [self.opened.get(), env.at.0, env.time_ms, env.keyspace.id.into()].map(u64::to_le_bytes);
         let id = xxh3_64_with_seed(&archive, xxh3_64_with_seed(words.as_flattened(), 0));
-        open.insert(
+        self.open.borrow_mut().insert(
             id,
             Rc::new(StreamedReply { snapshot: snapshot.into(), context, archive, run: Cell::new(None) }),
         );
         let (first, mut reply) =
             (NextChunk { group, id, offset: Some(0), nothing: Nothing::default() }.encode(), Vec::new());
         Part::Displaced(&[&env.keyspace.prefix(), first.as_operation().bytes()].concat()).put(&mut reply);
-        OwnedReply::Nested(reply)
+        reply
     }
 
     pub fn expire(&self, time_ms: u64) {
         self.open
             .borrow_mut()
             .retain(|_, reply| time_ms < reply.context.env.time_ms.saturating_add(LIFETIME_MS));
+    }
+}
+
+impl Store {
+    /// Passes on the reply of a logged program. All earlier commands must have retired.
+    ///
+    /// A read with a long reply streams it from its place in the log. It cannot run again later, so it may exceed
+    /// [`OPEN_MAX`]. Its origin limits such reads per connection.
+    #[inline]
+    pub(super) fn answer<'p>(
+        &self,
+        (program, env): (impl FnOnce() -> Program<'p>, &Env),
+        reply: &[u8],
+        answer: impl FnOnce(Reply<'_>),
+    ) {
+        match reply_of(reply) {
+            Reply::Error(ReplyError::AnswerTooLong) if let Program::Read(read) = program() => {
+                answer(Reply::Nested(&self.stream(&read, env)))
+            }
+            reply => answer(reply),
+        }
+    }
+
+    #[cold]
+    fn stream(&self, read: &Read<'_>, env: &Env) -> Vec<u8> {
+        let (context, mut archive) = (Context { is_logged: false, ..self.context(env) }, Vec::new());
+        read.archive(&mut archive);
+        self.streamed.insert(self.tree.snapshot(env.at), context, archive)
     }
 }
 

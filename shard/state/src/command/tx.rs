@@ -77,7 +77,7 @@ use crate::command::execute::Env;
 use crate::command::operation::Program;
 use crate::encoding::part::Part;
 use crate::encoding::row::RowError;
-use crate::limits::{ExecLimits, TX_PACE_ROW_BYTES, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
+use crate::limits::{ExecLimits, LOGGED_READ_BYTES_MAX, TX_PACE_ROW_BYTES, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
 use crate::replicated::records::Update;
 use crate::replicated::{DatabaseMap, FlushMarks};
 pub(crate) use crate::reply::Class;
@@ -304,7 +304,7 @@ impl Tx {
 
     /// Runs a program. A program that fails writes nothing and replies with its error.
     pub async fn run(mut self, program: Program<'_>) -> Result<Outcome, Interrupt> {
-        let keyspace = self.context.env.keyspace;
+        let (keyspace, is_read) = (self.context.env.keyspace, self.begin(&program));
         let result = loop {
             match program.run(&mut self).await {
                 // A read starts again on the same view, without a reservation, once its turn has come.
@@ -330,18 +330,28 @@ impl Tx {
             Ok(()) if self.derives_events() => Box::pin(self.derive_events()).await,
             result => result,
         };
-        self.finish(result).map(|()| self.into_outcome())
+        self.finish(result, is_read).map(|()| self.into_outcome())
+    }
+
+    /// Limits the reply of a logged read. Returns whether the program is a read.
+    #[inline(always)]
+    fn begin(&mut self, program: &Program<'_>) -> bool {
+        let is_logged_read = self.context.is_logged && matches!(program, Program::Read(_));
+        if is_logged_read {
+            self.limits.reply_value_bytes_max = LOGGED_READ_BYTES_MAX;
+        }
+        is_logged_read || !self.context.is_logged
     }
 
     #[inline(always)]
-    fn finish(&mut self, result: Done) -> Result<(), Interrupt> {
+    fn finish(&mut self, result: Done, is_read: bool) -> Result<(), Interrupt> {
         match result {
             Ok(()) => {}
             Err(Stop::Interrupt(interrupt)) => return Err(interrupt),
             Err(Stop::Error(error) | Stop::Limit(error)) => self.fail(Part::Error(error)),
             Err(Stop::Failure(text)) => self.fail(Part::Failure(&text)),
         }
-        if !self.context.is_logged {
+        if is_read {
             self.context.lookups.add(self.lookups);
         }
         Ok(())

@@ -1,13 +1,14 @@
 //! Collects the writes of a connection into a window, and the windows of a turn into a round.
 //!
 //! A window takes effect whole or not at all, and its connection sends nothing else until it is answered. One that
-//! stays within a group needs no round, so it becomes part of a plain batch. The exception is a window with the shares of
-//! a divided command. Its intents keep readers from seeing only some of them.
+//! stays within a group needs no round, so it becomes part of a plain batch. There are two exceptions. With the shares of
+//! a divided command, it needs intents, so that no reader sees only some of them. With reads, it must come back
+//! if it is refused, so that they are still served.
 
 use pinion_io::Mono;
 use pinion_metrics::stages::Stage;
 use pinion_runtime::ConnId;
-use pinion_state::operation::keyspace::Write;
+use pinion_state::operation::keyspace::{Query, Write};
 use pinion_state::operation::transaction::Intend;
 use pinion_state::operation::{Encode, Program};
 use pinion_state::transaction::round::{self, Windows, pack_groups};
@@ -28,7 +29,7 @@ const WINDOW_COMMANDS_MAX: usize = 1_024;
 /// A round with this many commands takes no further window.
 const ROUND_COMMANDS_MAX: usize = 4_096;
 
-/// A write that joins a window.
+/// A command that joins a window.
 pub struct WindowWrite<'a, W> {
     pub conn: ConnId,
     pub keyspace: Keyspace,
@@ -39,8 +40,8 @@ pub struct WindowWrite<'a, W> {
     pub positions: &'a [u64],
     /// Whether its reply must wait for its execution. Otherwise the reply is `OK`.
     pub has_result: bool,
-    /// Whether it is one share of a divided command.
-    pub is_share: bool,
+    /// Whether it is a read, or one share of a divided command.
+    pub needs_round: bool,
     pub recipient: W,
 }
 
@@ -59,7 +60,7 @@ pub(super) struct Window<W> {
     operations: Vec<u8>,
     positions: Vec<u64>,
     has_results: bool,
-    has_shares: bool,
+    needs_round: bool,
 }
 
 impl<W> Default for Window<W> {
@@ -70,7 +71,7 @@ impl<W> Default for Window<W> {
             operations: Vec::new(),
             positions: Vec::new(),
             has_results: false,
-            has_shares: false,
+            needs_round: false,
         }
     }
 }
@@ -158,10 +159,11 @@ impl<C: Collector> Context<'_, C> {
         match *write.program {
             Program::Command(command) => Write { command }.encode_into(&mut window.operations),
             Program::Operation(operation) => window.operations.extend_from_slice(operation.bytes()),
-            Program::Read(_) | Program::Reap(_) => unreachable!("a window has only the writes of clients"),
+            Program::Read(read) => Query { read }.encode_into(&mut window.operations),
+            Program::Reap(_) => unreachable!("a window has only the commands of clients"),
         }
         window.has_results |= write.has_result;
-        window.has_shares |= write.is_share;
+        window.needs_round |= write.needs_round;
         window.positions.extend_from_slice(write.positions);
         let (end, positions_end) = (window.operations.len(), window.positions.len());
         window.commands.push(Staged { place: write.place, end, positions_end, recipient: write.recipient });
@@ -174,7 +176,7 @@ impl<C: Collector> Context<'_, C> {
         let Some((_, keyspace)) = self.rounds().window.owner else { return };
         let mut window = std::mem::take(&mut self.rounds().window);
         let first = window.commands[0].place;
-        if !window.has_shares && window.commands.iter().all(|command| command.place == first) {
+        if !window.needs_round && window.commands.iter().all(|command| command.place == first) {
             let target = self.cluster.routes.target_at(first);
             let (destination, state) = (self.destination_of(target.0), &mut *self.state);
             let commands = window.iter().map(|(_, operation, _, recipient)| (operation, recipient));
@@ -194,7 +196,7 @@ impl<C: Collector> Context<'_, C> {
         window.commands.clear();
         window.operations.clear();
         window.positions.clear();
-        self.rounds().window = Window { owner: None, has_results: false, has_shares: false, ..window };
+        self.rounds().window = Window { owner: None, has_results: false, needs_round: false, ..window };
     }
 
     fn add_to_round(&mut self, window: &Window<C::Recipient>, keyspace: Keyspace) {

@@ -18,6 +18,10 @@ const SHORT_RUN_COMMANDS: u8 = 4;
 /// It first waits this often, unless its rest has more bytes. The locks of jobs delay other clients.
 const CHOPPY_WAITS_MAX: u8 = 16;
 const CHOPPY_BYTES_MAX: usize = 2 << 10;
+/// A window takes at most so many reads in a row. Logging more of them costs more than a wait.
+const WINDOW_READS_MAX: u8 = 32;
+/// After a streamed reply, so many reads of the connection join no window.
+const UNLOGGED_READS: u16 = 1_024;
 
 /// Consecutive commands of one run may be outstanding together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +33,7 @@ pub enum Run {
     Throttled,
     /// Direct reads, and writes in rounds. Each has its place in the order of this core's log when it begins.
     Local,
-    /// The writes of a window, which take effect together.
+    /// The commands of a window, which take effect together.
     Window,
     /// Validated reads.
     Reads,
@@ -43,6 +47,13 @@ pub enum Run {
     Admin,
     /// The requests on the link of a gateway. They come from different clients.
     Gateway,
+}
+
+impl Run {
+    /// Whether its commands go to several groups at once, without locks.
+    const fn is_spread(self) -> bool {
+        matches!(self, Self::Window | Self::Reads | Self::Relaxed(..))
+    }
 }
 
 /// Whether a command of a pipeline has ended in an [outage](is_outage).
@@ -71,9 +82,13 @@ pub struct Order {
     pub open_ended: Option<SequenceNumber>,
     /// Its pipelined writes avoid the rounds of this core's log until so many in a row have been for that log.
     pub spread_writes: u8,
-    /// It rises with each wait between a window and validated reads, and falls with each of their commands.
+    /// The pipelined reads since its last write.
+    pub reads_in_a_row: u8,
+    /// So many more of its reads join no window, because one has had a long reply.
+    unlogged_reads: u16,
+    /// It rises with each wait for a [spread](Run::is_spread) run, and falls with each command of one.
     choppiness: u8,
-    /// The number of those waits since the connection was last idle.
+    /// The number of waits for a spread run since the connection was last idle.
     pub wait_count: u8,
     /// Whether a command has failed since the last window began.
     pub has_failed_window: bool,
@@ -114,7 +129,7 @@ impl Order {
     pub fn note_wait(&mut self, next: Run, later_bytes: usize) {
         self.has_waited = match (self.run, next) {
             (Run::Throttled, _) | (_, Run::Throttled) => false,
-            (_, Run::Window | Run::Reads) => {
+            (_, next) if next.is_spread() => {
                 self.choppiness = (self.choppiness + SHORT_RUN_COMMANDS).min(12 * SHORT_RUN_COMMANDS);
                 self.wait_count = self.wait_count.saturating_add(1);
                 self.choppiness >= 8 * SHORT_RUN_COMMANDS
@@ -124,11 +139,23 @@ impl Order {
         };
     }
 
+    /// Counts a pipelined read. Returns whether it may join the window before it.
+    #[inline]
+    pub fn may_log_read(&mut self) -> bool {
+        self.reads_in_a_row = self.reads_in_a_row.saturating_add(1);
+        self.unlogged_reads = self.unlogged_reads.saturating_sub(1);
+        self.run == Run::Window && self.reads_in_a_row <= WINDOW_READS_MAX && self.unlogged_reads == 0
+    }
+
+    pub const fn note_streamed_reply(&mut self) {
+        self.unlogged_reads = UNLOGGED_READS;
+    }
+
     /// Notes that a command of `run` begins.
     #[inline]
     pub const fn begin(&mut self, run: Run) {
         self.run = run;
-        self.choppiness = self.choppiness.saturating_sub(matches!(run, Run::Window | Run::Reads) as u8);
+        self.choppiness = self.choppiness.saturating_sub(run.is_spread() as u8);
     }
 
     /// Notes a command of `run` that follows a failure. Returns whether it must not write.

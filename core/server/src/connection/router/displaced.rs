@@ -5,7 +5,7 @@
 //! the same epoch. The connection sends nothing new meanwhile. So its order holds if each request runs
 //! again only when all earlier ones are answered, or run again with it.
 //!
-//! The writes of a window that its round has not executed come back too. They run *stepwise*, each after the reply to the
+//! The commands of a window that its round has not executed come back too. They run *stepwise*, each after the reply to the
 //! one before. As jobs they would take locks, and those would make later rounds drop their windows in turn.
 //! A window runs as jobs only if it is long, because each step costs a sync, or if it has a divided command.
 
@@ -23,17 +23,23 @@ use crate::connection::conn::order::{EARLIER_COMMAND_FAILED, Run};
 /// A read of many pages begins again after this pause, in milliseconds.
 const PAUSE_MS: u64 = 5;
 
-/// A window with more writes than this runs again as jobs.
+/// A window with more commands than this runs again as jobs.
 const STEPS_MAX: usize = 32;
 
 /// What has to run again.
 pub(crate) enum Rerun {
     /// It becomes a job of the coordinator, which takes any keys and keeps the order of a connection.
     Job { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf },
-    /// A write of a window, which must not follow a failed one. It becomes a job, or else a plain write.
-    Write { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf, is_job: bool },
+    /// A command of a window. It becomes a job, or else a plain request. A write must not follow a failed command.
+    InWindow { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf, is_job: bool },
     /// A read of many pages begins anew. Its flight is still held.
     Pages { gathering: u32, flight: u32 },
+}
+
+impl Rerun {
+    fn is_write(&self) -> bool {
+        matches!(self, Self::InWindow { operation, .. } if operation.as_operation().writes())
+    }
 }
 
 struct Entry {
@@ -56,7 +62,7 @@ impl ReplyRouter {
         };
         let (keyspace, operation) = (request.keyspace, request.operation.into());
         let rerun = if self.conns.get(conn).is_some_and(|it| it.order.run == Run::Window) {
-            Rerun::Write { waiter, keyspace, operation, is_job: true }
+            Rerun::InWindow { waiter, keyspace, operation, is_job: true }
         } else {
             Rerun::Job { waiter, keyspace, operation }
         };
@@ -74,7 +80,7 @@ impl ReplyRouter {
         }
     }
 
-    /// Takes a write of a window that was dropped or refused.
+    /// Takes a command of a window that was dropped or refused.
     pub(super) fn keep_step(
         &mut self,
         waiter: Waiter,
@@ -84,8 +90,8 @@ impl ReplyRouter {
     ) {
         let (conn, place) = self.place_of(waiter).expect("a window has the commands of a connection");
         let is_job = self.conns.get(conn).is_some_and(|it| it.ring.len() > STEPS_MAX || it.order.has_divided);
-        self.counters.stepwise_writes += u64::from(!is_job);
-        let rerun = Rerun::Write { waiter, keyspace, operation, is_job };
+        self.counters.stepwise_writes += u64::from(!is_job && operation.as_operation().writes());
+        let rerun = Rerun::InWindow { waiter, keyspace, operation, is_job };
         self.keep_displaced(conn, Entry { place, flight, rerun, not_before: Some(Mono(0)) });
     }
 
@@ -128,7 +134,9 @@ impl ReplyRouter {
                 self.conns.get(conn).is_some_and(|it| !it.ring.is_abandoned() && !it.order.has_failed_window);
             for Entry { place, flight, rerun, .. } in entries.drain(..count) {
                 match rerun {
-                    Rerun::Write { waiter, .. } if !may_step && !planted::is("failed-write-ignored") => {
+                    Rerun::InWindow { waiter, .. }
+                        if rerun.is_write() && !may_step && !planted::is("failed-write-ignored") =>
+                    {
                         if let Waiter::Part { gathering, .. } = waiter {
                             self.gatherings.remove(gathering);
                         }
@@ -137,7 +145,7 @@ impl ReplyRouter {
                         });
                         continue;
                     }
-                    Rerun::Job { .. } | Rerun::Write { .. } => self.flights.release(flight),
+                    Rerun::Job { .. } | Rerun::InWindow { .. } => self.flights.release(flight),
                     Rerun::Pages { .. } => {}
                 }
                 reruns.push((conn, rerun));
@@ -156,10 +164,10 @@ impl ReplyRouter {
         for place in connection.ring.awaited_places() {
             let parts = entries[count..].iter().take_while(|entry| entry.place == place).count();
             match entries.get_mut(count).filter(|_| parts > 0) {
-                Some(Entry { rerun: Rerun::Job { .. } | Rerun::Write { is_job: true, .. }, .. }) => {
+                Some(Entry { rerun: Rerun::Job { .. } | Rerun::InWindow { is_job: true, .. }, .. }) => {
                     count += parts
                 }
-                Some(Entry { rerun: Rerun::Write { .. }, .. }) if connection.order.has_failed_window => {
+                Some(Entry { rerun, .. }) if rerun.is_write() && connection.order.has_failed_window => {
                     count += parts
                 }
                 // Steps and pages do not keep their order with jobs.

@@ -153,7 +153,13 @@ impl ReplyRouter {
             return self.finish(waiter, read.0, Reply::Error(ReplyError::AnswerTooLong));
         };
         self.forget_awaited(conn);
-        self.conns.get_mut(conn).into_iter().for_each(|it| it.note_collection(command, UNSENT_BYTES_MAX));
+        if let Some(connection) = self.conns.get_mut(conn) {
+            connection.note_collection(command, UNSENT_BYTES_MAX);
+            connection.order.note_streamed_reply();
+            if self.flights.get(read.0).writes.is_some() {
+                connection.takes.note_reply(UNSENT_BYTES_MAX);
+            }
+        }
         let streamed = &mut self.streamed;
         (streamed.opened, streamed.has_news) = (streamed.opened.wrapping_add(1), true);
         let next = ChunkRequest {

@@ -8,7 +8,7 @@ use super::{Argument, CHECKED, Encode, Operation, Piece, Program, Sequence, Step
 use crate::command::tx::{Done, Need, Tx};
 use crate::encoding::part::Part;
 use crate::limits::FETCH_AHEAD_STEPS;
-use crate::{Key, Keyspace, Malformed};
+use crate::{Key, Keyspace, Malformed, Read};
 
 /// EXEC. Replies with a null array if a watched key has changed. Otherwise it runs the steps in
 /// order and replies with an array of their replies. A step that fails does not stop the others.
@@ -73,6 +73,16 @@ impl<'a> Operation<'a> {
     /// The steps of an [`Exec`].
     pub fn steps(self) -> Option<impl Iterator<Item = (Keyspace, Operation<'a>)>> {
         self.is_block().then(|| Exec::of_checked(self.split().1).each_step())
+    }
+
+    /// The read that is equivalent to an operation that does not write.
+    #[must_use]
+    pub fn as_read(self) -> Read<'a> {
+        if let Some(Program::Read(read)) = string_command(self) {
+            read
+        } else {
+            Read::Operation { operation: self }
+        }
     }
 }
 

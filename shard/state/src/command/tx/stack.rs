@@ -66,11 +66,12 @@ impl Tx {
         program: Program<'_>,
         only_key: Option<&crate::Key<'_>>,
     ) -> Result<(), Interrupt> {
+        let is_read = self.begin(&program);
         let mut result = poll_once(pin!(program.run_with(only_key, self)));
         if result.is_ok() && self.derives_events() {
             result = poll_once(pin!(self.derive_events()));
         }
-        self.finish(result)
+        self.finish(result, is_read)
     }
 
     #[inline]
