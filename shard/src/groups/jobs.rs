@@ -194,11 +194,15 @@ impl Jobs {
         }
     }
 
-    /// A group without slots stays while requests may be retried at it, and while it holds decisions.
+    /// A group without slots stays while requests may be retried at it, and while it holds decisions or the only copy of a reply.
     fn linger(&mut self, group: &mut Group, env: &mut Env) {
         let has_waited = self.waited_ms(Wait::Retirement, env.now.mono) >= env.options.linger_ms;
         let state = group.machine.apply.state();
-        if has_waited && group.leads_ready() && state.transactions.open.is_empty() && state.owned().is_empty()
+        if has_waited
+            && group.leads_ready()
+            && state.transactions.open.is_empty()
+            && state.owned().is_empty()
+            && !group.machine.apply.streams_logged_read(env.time_ms)
         {
             let unused = Progress::Unused { group: group.id.0 };
             self.report(env, unused);

@@ -3,7 +3,7 @@
 //! | way | when |
 //! |---|---|
 //! | a [direct read](super::direct) or a write in a [round](super::rounds) | this core has its group, and all outstanding commands are of these kinds |
-//! | a [window of writes, or validated reads](super::spread) | it is part of a pipeline, and nothing else is outstanding |
+//! | a [window, or validated reads](super::spread) | it is part of a pipeline, and nothing else is outstanding |
 //! | [shares](super::division) of such a window | it is an MSET, a DEL or a simple MULTI block |
 //! | through the exchange, or a handler of its own | nothing is outstanding, or only commands of its [`Run`] |
 //! | a job of the coordinator | no single group can run it; or a long pipeline has had to wait, and this window of it follows |

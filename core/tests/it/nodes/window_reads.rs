@@ -2,13 +2,17 @@
 
 use pinion_protocol::resp::reply::Value;
 use pinion_runtime::budget::memory_budget::Budgets;
+use pinion_state::Key;
 
 use super::leadership::slow_disk;
 use super::local::wait;
 use super::order::{pipeline, replies, send};
 use super::prepared::{counted, standalone, two_cores};
+use super::ranges::{QUARTER, merge};
 use super::transactions::Scene;
 use super::*;
+
+const LINGER_MS: u64 = 1_000;
 
 /// A client whose last reply was short. A new one has only a few commands outstanding.
 fn known_client(scene: &mut Scene) -> ClusterClient {
@@ -29,6 +33,7 @@ fn text(value: impl ToString) -> Value {
 fn with_default_sizes(seed: u64) -> Scene {
     let mut options = NodeOptions { request_timeout_ms: 10_000, ..NodeOptions::small(2, 4, seed) };
     (options.shard, options.rows) = Default::default();
+    options.shard.linger_ms = LINGER_MS;
     options.world.receive_bytes_max = 1 << 30;
     standalone(options)
 }
@@ -151,4 +156,41 @@ fn a_read_in_a_window_streams_a_long_value_from_its_place() {
     scene.cluster.restart(0);
     scene.wait(3_000);
     assert_eq!((scene.ask(0, "EXISTS @0").as_str(), streamed_replies(&scene)), (":0", 0));
+}
+
+const TAKEN: usize = 30;
+
+/// Lets a client that hardly reads get and delete long values of the group of key 2.
+fn take_long_values(scene: &mut Scene, value: &str) -> ClusterClient {
+    (0..TAKEN).for_each(|number| _ = scene.ask(0, &format!("SET {{@2}}{number} {value}")));
+    let client = unsuspecting_client(scene);
+    scene.cluster.read_slowly(client);
+    let pairs =
+        String::from_iter((0..TAKEN).map(|number| format!("; GET {{@2}}{number}; DEL {{@2}}{number}")));
+    let commands = scene.expand(&format!("INCR @1{pairs}"));
+    send(&mut scene.cluster, client, &commands);
+    scene.wait(100);
+    assert!(streamed_replies(scene) > 1 && scene.ask(0, &format!("EXISTS {{@2}}{}", TAKEN - 1)) == ":0");
+    client
+}
+
+#[test]
+fn a_merged_group_stays_until_it_has_streamed_the_values_that_a_window_deleted() {
+    let (mut scene, value) = (with_default_sizes(566), "x".repeat(200 << 10));
+    let client = take_long_values(&mut scene, &value);
+    scene.run(&merge(Key::new(scene.expand("@2").as_bytes()).slot().0 / QUARTER * QUARTER));
+    scene.wait(4 * LINGER_MS);
+    scene.cluster.set_reading(client, true);
+    let found = replies(&mut scene.cluster, client, 1 + 2 * TAKEN);
+    assert!(found[1..].chunks(2).all(|pair| pair == [text(&value), Value::Int(1)]));
+    scene.check_settled();
+}
+
+#[test]
+fn the_streamed_replies_of_a_client_that_has_reset_its_connection_end() {
+    let mut scene = with_default_sizes(567);
+    let client = take_long_values(&mut scene, &"x".repeat(200 << 10));
+    scene.cluster.vanish(client);
+    scene.wait(100);
+    assert_eq!(streamed_replies(&scene), 0);
 }

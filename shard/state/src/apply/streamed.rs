@@ -38,6 +38,8 @@ struct StreamedReply {
     snapshot: Rc<Snapshot>,
     context: Context,
     archive: Vec<u8>,
+    /// Whether its read has a place in the log. Later writes may have deleted the value, so it cannot run again.
+    is_logged: bool,
     /// The suspended run, and the bytes that it has produced.
     run: Cell<Option<(Chunks, u64)>>,
 }
@@ -66,13 +68,14 @@ impl StreamedReplies {
     /// Keeps a read, and returns the reply that tells its origin so.
     pub fn open(&self, snapshot: Snapshot, context: Context, archive: Vec<u8>) -> OwnedReply {
         self.expire(context.env.time_ms);
-        if self.open.borrow().len() >= OPEN_MAX {
+        if self.open.borrow().values().filter(|reply| !reply.is_logged).count() >= OPEN_MAX {
             return Reply::Error(ReplyError::Overloaded).into();
         }
         OwnedReply::Nested(self.insert(snapshot, context, archive))
     }
 
     fn insert(&self, snapshot: Snapshot, context: Context, archive: Vec<u8>) -> Vec<u8> {
+        let (is_logged, context) = (context.is_logged, Context { is_logged: false, ..context });
         let (env, group) = (context.env, snapshot.tree().id().0.into());
         self.opened.update(|count| count + 1);
         // The hash keeps a request from before a restart from matching another read.
@@ -80,7 +83,13 @@ impl StreamedReplies {
         let id = xxh3_64_with_seed(&archive, xxh3_64_with_seed(words.as_flattened(), 0));
         self.open.borrow_mut().insert(
             id,
-            Rc::new(StreamedReply { snapshot: snapshot.into(), context, archive, run: Cell::new(None) }),
+            Rc::new(StreamedReply {
+                snapshot: snapshot.into(),
+                context,
+                archive,
+                is_logged,
+                run: Cell::new(None),
+            }),
         );
         let (first, mut reply) =
             (NextChunk { group, id, offset: Some(0), nothing: Nothing::default() }.encode(), Vec::new());
@@ -98,8 +107,8 @@ impl StreamedReplies {
 impl Store {
     /// Passes on the reply of a logged program. All earlier commands must have retired.
     ///
-    /// A read with a long reply streams it from its place in the log. It cannot run again later, so it may exceed
-    /// [`OPEN_MAX`]. Its origin limits such reads per connection.
+    /// A read with a long reply streams it from its place in the log. It cannot be refused, so it does not count
+    /// toward [`OPEN_MAX`]. Its origin limits such reads per connection.
     #[inline]
     pub(super) fn answer<'p>(
         &self,
@@ -117,9 +126,9 @@ impl Store {
 
     #[cold]
     fn stream(&self, read: &Read<'_>, env: &Env) -> Vec<u8> {
-        let (context, mut archive) = (Context { is_logged: false, ..self.context(env) }, Vec::new());
+        let mut archive = Vec::new();
         read.archive(&mut archive);
-        self.streamed.insert(self.tree.snapshot(env.at), context, archive)
+        self.streamed.insert(self.tree.snapshot(env.at), self.context(env), archive)
     }
 }
 
@@ -151,6 +160,12 @@ impl Apply {
     #[must_use]
     pub fn streamed_replies(&self) -> usize {
         self.store.streamed.open.borrow().len()
+    }
+
+    /// Ends the streamed replies that are too old at `time_ms`. Returns whether that of a logged read remains.
+    pub fn streams_logged_read(&self, time_ms: u64) -> bool {
+        self.store.streamed.expire(time_ms);
+        self.store.streamed.open.borrow().values().any(|reply| reply.is_logged)
     }
 
     /// The number of replies that this replica has streamed since it was opened.

@@ -5,7 +5,7 @@
 //! | only the oldest reply of a connection is fetched | its chunks can leave at once |
 //! | chunks come from the replica that ran the read, even if it no longer leads | only it has the snapshot |
 //! | while memory is spare, chunks are fetched ahead and the first byte waits | a failure then costs nothing |
-//! | a reply that is lost before its first byte counts as a refused read | the core repeats it |
+//! | a reply that is lost before its first byte counts as a refused read, unless that was logged | the core repeats it |
 //! | one that is lost later closes the connection | RESP cannot take back a part of a reply |
 
 use std::cell::OnceCell;
@@ -23,7 +23,7 @@ use pinion_state::{Displaced, Reply, ReplyError};
 
 use super::overflow::SLOW_READER_BYTES_PER_MS;
 use super::{ReplyRouter, SequenceNumber, Waiter};
-use crate::connection::conn::UNSENT_BYTES_MAX;
+use crate::connection::conn::{Connection, UNSENT_BYTES_MAX};
 
 /// A core awaits at most this many chunks of one group.
 const AWAITED_CHUNKS_MAX: usize = 2;
@@ -40,6 +40,11 @@ pub(crate) struct ChunkRequest {
     pub link: Option<usize>,
     pub message: NextChunk<'static>,
     pub waiter: Waiter,
+}
+
+/// A connection outlives its client while its commands still run.
+fn can_read(connection: &Connection) -> bool {
+    !(connection.is_gone() || connection.is_lost)
 }
 
 /// What a reply still lacks.
@@ -188,7 +193,7 @@ impl ReplyRouter {
         let at = self.streamed.queue.iter().position(|reply| reply.next.waiter == waiter);
         let Some(mut reply) = at.and_then(|at| self.streamed.queue.remove(at)) else { return };
         (reply.is_awaiting, self.streamed.has_news) = (false, true);
-        let Some(connection) = self.conns.get_mut(reply.conn).filter(|it| !it.is_gone()) else {
+        let Some(connection) = self.conns.get_mut(reply.conn).filter(|it| can_read(it)) else {
             return self.complete_streamed(&reply);
         };
         match answer {
@@ -248,7 +253,13 @@ impl ReplyRouter {
         } else if error == ReplyError::TryAgain && self.flights.retries.repeat_answered_read(flight, index) {
             self.note_retry(reply.client());
         } else {
-            self.finish(reply.client(), flight, Reply::Error(error));
+            // The writes that follow a logged read have taken effect, so a repeat might find nothing.
+            let is_final = error == ReplyError::TryAgain && self.flights.get(flight).writes.is_some();
+            self.finish(
+                reply.client(),
+                flight,
+                Reply::Error(if is_final { ReplyError::Unknown } else { error }),
+            );
         }
     }
 
@@ -274,12 +285,13 @@ impl ReplyRouter {
         let all_untaken_bytes = OnceCell::new();
         for mut reply in queue {
             let Some(connection) =
-                self.conns.get(reply.conn).filter(|it| !it.is_gone() && !it.ring.is_muted(reply.place))
+                self.conns.get(reply.conn).filter(|it| can_read(it) && !it.ring.is_muted(reply.place))
             else {
                 self.complete_streamed(&reply);
                 continue;
             };
             if connection.unsent_bytes > 0
+                && !self.streamed.broken.contains(&reply.conn)
                 && now
                     >= connection.taken_at.plus_millis(
                         STALL_MS_MAX + (connection.unsent_bytes / SLOW_READER_BYTES_PER_MS) as u64,
