@@ -11,17 +11,14 @@ const TOPOLOGIES: [(&str, &[&str]); 2] = [("two cores", &["0,1"]), ("three nodes
 
 pub fn rows() -> Vec<Row> {
     let (set, hset) = (format!("SET __key__ {}", value()), format!("HSET h:__key__ f {}", value()));
+    let mix = |shares: &str| load::Options { mix: Some(shares.to_owned()), ..closed_loop(16, &[]) };
     let loads = [
         ("set", "SET", closed_loop(16, &[&set]), None),
         ("incr", "INCR", closed_loop(16, &["INCR __key__"]), None),
         ("hset", "HSET", closed_loop(16, &[&hset]), None),
         ("get", "GET", closed_loop(16, &["GET __key__"]), Some(&set)),
-        (
-            "mixed",
-            "GET with 5% SETs",
-            load::Options { mix: Some("get=95,set=5".to_owned()), ..closed_loop(16, &[]) },
-            Some(&set),
-        ),
+        ("mixed", "GET with 5% SETs", mix("get=95,set=5"), Some(&set)),
+        ("half", "GET with 50% SETs", mix("get=50,set=50"), Some(&set)),
     ];
     let mut rows = Vec::new();
     for (topology, _) in TOPOLOGIES {
