@@ -194,6 +194,18 @@ fn windows_fail_within_their_timeout_while_a_log_hangs() {
     assert_eq!(scene.ask(0, "INCR @0, INCR @1, GET {@0}other"), ":2 :2 $-1");
 }
 
+/// Each of these reads might take another timeout.
+#[test]
+fn the_reads_of_a_returned_window_are_refused_after_a_timeout() {
+    let mut scene = two_cores(497);
+    assert_eq!(scene.ask(0, "CONFIG SET request-timeout 3000"), "+OK");
+    slow_log(&mut scene, 1, 30_000);
+    scene.send(0, "INCR @1, INCR @0");
+    wait(&mut scene, 10);
+    let replies = scene.ask(0, "INCR {@1}other, GET @2, GET @2, GET @2");
+    assert!(replies.starts_with('-') && replies.ends_with("repeat both"), "{replies}");
+}
+
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]

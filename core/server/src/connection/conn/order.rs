@@ -18,7 +18,7 @@ const SHORT_RUN_COMMANDS: u8 = 4;
 /// It first waits this often, unless its rest has more bytes. The locks of jobs delay other clients.
 const CHOPPY_WAITS_MAX: u8 = 16;
 const CHOPPY_BYTES_MAX: usize = 2 << 10;
-/// A window takes at most so many reads in a row. Logging more of them costs more than a wait.
+/// A window takes at most so many reads in a row, so that a long run of reads stays out of the log.
 const WINDOW_READS_MAX: u8 = 32;
 /// After a streamed reply, so many reads of the connection join no window.
 const UNLOGGED_READS: u16 = 1_024;

@@ -30,7 +30,8 @@ const STEPS_MAX: usize = 32;
 pub(crate) enum Rerun {
     /// It becomes a job of the coordinator, which takes any keys and keeps the order of a connection.
     Job { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf },
-    /// A command of a window. It becomes a job, or else a plain request. A write must not follow a failed command.
+    /// A command of a window. It becomes a job, or else a plain request. A write must not follow a failed command,
+    /// and a read must not follow a timeout.
     InWindow { waiter: Waiter, keyspace: Keyspace, operation: OperationBuf, is_job: bool },
     /// A read of many pages begins anew. Its flight is still held.
     Pages { gathering: u32, flight: u32 },
@@ -132,10 +133,13 @@ impl ReplyRouter {
             let count = self.count_runnable(conn, &mut entries, now);
             let may_step =
                 self.conns.get(conn).is_some_and(|it| !it.ring.is_abandoned() && !it.order.has_failed_window);
+            let has_timed_out = self.conns.get(conn).is_some_and(|it| it.order.has_timed_out);
             for Entry { place, flight, rerun, .. } in entries.drain(..count) {
                 match rerun {
                     Rerun::InWindow { waiter, .. }
-                        if rerun.is_write() && !may_step && !planted::is("failed-write-ignored") =>
+                        if (rerun.is_write() || has_timed_out)
+                            && !may_step
+                            && !planted::is("failed-write-ignored") =>
                     {
                         if let Waiter::Part { gathering, .. } = waiter {
                             self.gatherings.remove(gathering);
