@@ -101,8 +101,11 @@ enum Work {
         got: usize,
     },
     Write {
+        fd: RawFd,
         buf: AlignedBuf,
         len: usize,
+        written: usize,
+        is_durable: bool,
     },
     Sync,
     Preallocate {
@@ -255,17 +258,15 @@ impl DiskOps {
                 }
                 Prepared::step(Work::Read { fd: self.fd(file)?, buf, len, got: 0 })
             }
-            DiskOp::Write { file, offset, mut buf, len, durable } => {
-                let file = self.fd(file)?;
+            DiskOp::Write { file, mut buf, len, durable, .. } => {
+                let fd = self.fd(file)?;
                 // To look one huge page up costs little. Registered, all of it would count as locked memory, whose limit the rings of a
                 // user share: four logs would use the usual 8 MiB up, and no other server could start.
                 if durable && buf.fixed() == Fixed::No && !buf.is_in_arena() {
                     ring.register_buffer(&mut buf, Purpose::Log);
                 }
-                let bytes = u32::try_from(len).map_err(|_| Cause::Os(libc::EINVAL))?;
-                let (from, fixed) = (buf.as_ptr(), ring.index_of(&buf));
-                let call = FileCall::Write { file, from, len: bytes, offset, fixed, is_durable: durable };
-                Prepared::Fly(Work::Write { buf, len }, Some(call))
+                u32::try_from(len).map_err(|_| Cause::Os(libc::EINVAL))?;
+                Prepared::step(Work::Write { fd, buf, len, written: 0, is_durable: durable })
             }
             DiskOp::Close { file } => match Rc::into_inner(self.take(file)?) {
                 Some(file) => Prepared::Fly(Work::Plain, Some(FileCall::Close(file.fd.into_raw_fd()))),
@@ -341,6 +342,12 @@ impl DiskOps {
                 let rest = u32::try_from(*len - *got).expect("reads are below 4 GiB");
                 let fixed = ring.index_of(buf);
                 FileCall::Read { file: *fd, into: buf[*got..].as_mut_ptr(), len: rest, offset, fixed }
+            }
+            &mut Work::Write { fd, ref buf, len, written, is_durable } => {
+                let offset = flying.offset.expect("a write has an offset") + written as u64;
+                let rest = u32::try_from(len - written).expect("writes are below 4 GiB");
+                let (from, fixed) = (buf[written..].as_ptr(), ring.index_of(buf));
+                FileCall::Write { file: fd, from, len: rest, offset, fixed, is_durable }
             }
             Work::Remove { path, is_dir, .. } => {
                 let flags = if *is_dir { libc::AT_REMOVEDIR } else { 0 };
@@ -438,14 +445,17 @@ impl DiskOps {
                     Continuation::Again(Work::Read { fd, buf, len, got })
                 }
             }
-            Work::Write { buf, len } => {
-                let got = result.unsigned_abs() as usize;
-                let whole = got == len;
-                Continuation::Done(if whole {
-                    Ok(Done::Buffer(buf))
+            Work::Write { fd, buf, len, written, is_durable } => {
+                let step = result.unsigned_abs() as usize;
+                let written = written + step;
+                if written == len {
+                    Continuation::Done(Ok(Done::Buffer(buf)))
+                } else if step == 0 || !written.is_multiple_of(SECTOR_BYTES) {
+                    Continuation::Done(Err(Cause::Short { expected: len, got: written }))
                 } else {
-                    Err(Cause::Short { expected: len, got })
-                })
+                    // Only the write of the rest reports the cause, such as a full disk.
+                    Continuation::Again(Work::Write { fd, buf, len, written, is_durable })
+                }
             }
             Work::Remove { held: Some(held), .. } | Work::RemoveTarget { held: Some(held), .. } => {
                 self.trash.as_ref().expect("it holds the file").put(held);

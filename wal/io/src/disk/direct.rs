@@ -207,20 +207,29 @@ fn read(fd: &OwnedFd, offset: u64, mut buf: AlignedBuf, len: usize) -> Result<Do
 }
 
 fn write(fd: &OwnedFd, offset: u64, buf: AlignedBuf, len: usize, durable: bool) -> Result<Done, Cause> {
-    let data = &buf[..len];
-    let written = if durable {
-        match io::pwritev2(fd, &[IoSlice::new(data)], offset, ReadWriteFlags::DSYNC) {
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-                let written = os(io::pwrite(fd, data, offset))?;
-                os(fs::fdatasync(fd))?;
-                written
-            }
-            other => os(other)?,
+    let mut written = 0;
+    // After a short write, only the write of the rest reports the cause, such as a full disk.
+    while written < len {
+        let step = os(write_once(fd, offset + written as u64, &buf[written..len], durable))?;
+        written += step;
+        if step == 0 || !written.is_multiple_of(512) {
+            break;
         }
-    } else {
-        os(io::pwrite(fd, data, offset))?
-    };
+    }
     if written == len { Ok(Done::Buffer(buf)) } else { Err(Cause::Short { expected: len, got: written }) }
+}
+
+fn write_once(fd: &OwnedFd, offset: u64, data: &[u8], durable: bool) -> Result<usize, Errno> {
+    if !durable {
+        return io::pwrite(fd, data, offset);
+    }
+    match io::pwritev2(fd, &[IoSlice::new(data)], offset, ReadWriteFlags::DSYNC) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+            let written = io::pwrite(fd, data, offset)?;
+            fs::fdatasync(fd).map(|()| written)
+        }
+        other => other,
+    }
 }
 
 fn os<T>(result: Result<T, Errno>) -> Result<T, Cause> {

@@ -7,6 +7,7 @@ use pinion_io::disk::volumes::Volume;
 use pinion_io::disk::{BLOCK_BYTES, Outcome, block_on};
 use pinion_mesh::Mesh;
 use pinion_mesh::publish::Published;
+use rustix::process::{Resource, Rlimit, setrlimit};
 
 use super::*;
 use crate::budget::memory_budget::Budget;
@@ -150,6 +151,42 @@ fn the_ring_and_the_blocking_driver_agree() {
             got.iter().any(|said| said.contains("NotFound")) && got.iter().any(|said| said.contains("crc"))
         );
     }
+}
+
+/// A limit on the size of files cuts a write short, as a full disk does. It applies to a whole process, so the test
+/// runs itself in a child that ignores the limit's signal.
+#[test]
+fn a_write_that_is_cut_short_reports_its_cause() {
+    const NAME: &str = "linux::disk::tests::a_write_that_is_cut_short_reports_its_cause";
+    if std::env::var_os("IS_CHILD").is_none() {
+        let child = std::process::Command::new("sh")
+            .args(["-c", r#"trap '' XFSZ; IS_CHILD=1 exec "$0" --exact "$1""#])
+            .args([std::env::current_exe().unwrap(), NAME.into()])
+            .output()
+            .unwrap();
+        let output = String::from_utf8_lossy(&child.stdout);
+        return assert!(output.contains("ok. 1 passed"), "{output}");
+    }
+    let limit = Some(2 * BLOCK_BYTES as u64);
+    setrlimit(Resource::Fsize, Rlimit { current: limit, maximum: limit }).unwrap();
+    let causes = async |disk: Disk| {
+        let mut causes = Vec::new();
+        for is_durable in [false, true] {
+            let (file, _) = disk.open(&is_durable.to_string(), Access::CreateNew).await.unwrap();
+            let buf = AlignedBuf::zeroed(3 * BLOCK_BYTES);
+            causes.push(disk.write(file, 0, buf, 3 * BLOCK_BYTES, is_durable).await.unwrap_err().cause);
+        }
+        causes
+    };
+    let expected = [Cause::Os(libc::EFBIG); 2];
+    for backend in backends() {
+        let (directory, disk) = (Directory::new("short"), Disk::new());
+        let mut host = host_on(backend, directory.open(), disk.clone());
+        assert_eq!(host.complete(None, causes(disk)).unwrap(), expected, "on {backend:?}");
+    }
+    let (directory, disk) = (Directory::new("short"), Disk::new());
+    let mut driver = DirectDisk::new(&directory.0).unwrap();
+    assert_eq!(block_on(&disk, &mut driver, None, causes(disk.clone())), expected);
 }
 
 /// D10: a file on a volume has the content that was written, and stays until its last name is removed.
