@@ -44,6 +44,17 @@ fn pipelined_reads_of_several_logs_take_no_locks_and_run_once() {
     }
 }
 
+/// The first read finds a change, so the reply to the MGET is discarded. A closed link would cause retries.
+#[test]
+fn a_discarded_array_reply_keeps_the_link_open() {
+    let mut scene = Scene::new(455);
+    scene.ask(0, "SET @1 a");
+    let retried = counted(&scene, |it| it.requests_retried);
+    assert_eq!(read(&mut scene, "GET @1, MGET @1 {@1}x, GET @1"), "+PONG a *2 a $-1 a");
+    assert!(counted(&scene, |it| it.repeated_reads) > 0);
+    assert_eq!(counted(&scene, |it| it.requests_retried), retried);
+}
+
 /// T15: the first read is delayed. Meanwhile the second key changes, and then the first.
 #[test]
 fn a_read_that_finds_a_change_is_followed_by_newer_reads() {

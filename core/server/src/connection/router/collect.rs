@@ -55,7 +55,7 @@ impl Collector for ReplyRouter {
             Some(open) => (open.flight, open.index) == (flight, index) && !is_head,
             None if !self.flights.is_owed_by(link, flight, index) => false,
             None => match self.flights.waiter(flight, index) {
-                waiter @ (Waiter::Conn { .. } | Waiter::Part { .. } | Waiter::Answered) => self
+                waiter @ (Waiter::Conn { .. } | Waiter::Part { .. } | Waiter::Discarded) => self
                     .open(flight, index, waiter, reply)
                     .is_none_or(|open| open.missing as usize <= rest / message::REPLY_BYTES_MIN),
                 _ => !is_head,
