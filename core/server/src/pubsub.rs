@@ -362,7 +362,7 @@ impl Context<'_> {
             (_, Peer(RemoteRequester(remote_requester))) => {
                 self.links().into_iter().for_each(|links| links.turn_out(remote_requester))
             }
-            (_, Peer(Link(place))) => self.links().into_iter().for_each(|links| links.give_up(place)),
+            (_, Peer(Link(place))) => self.links().into_iter().for_each(|links| links.reject(place)),
             (_, Sibling(core)) => panic!("core {core} sent a malformed packet on the bus"),
         }
     }

@@ -333,6 +333,12 @@ impl Core {
         self.cluster.peering.as_mut().map_or_else(Vec::new, |peering| peering.links.take_told())
     }
 
+    /// Whether this core has closed a connection to another node for an invalid message.
+    #[must_use]
+    pub fn has_rejected_peer(&self) -> bool {
+        self.cluster.peering.as_ref().is_some_and(|peering| peering.links.has_rejected())
+    }
+
     /// Checks the invariants that hold between turns.
     ///
     /// # Panics

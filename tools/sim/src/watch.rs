@@ -40,6 +40,12 @@ impl Watch {
     pub fn turned(&mut self, cluster: &mut Cluster, at: usize, core: usize) -> Result<(), String> {
         let (now, starts) = (cluster.now(), cluster.starts(at));
         let node = cluster.node_mut(at).expect("it has taken a turn");
+        if node.machine_mut(core).has_rejected_peer() {
+            return Err(format!(
+                "node {at} rejected a message: {:?}",
+                node.machine_mut(core).take_told().last()
+            ));
+        }
         for outgoing in node.machine_mut(core).owner_mut().take_overheard() {
             self.judge.overhear(&outgoing.frame.into(), now, node.now().mono);
         }

@@ -420,7 +420,7 @@ impl<C: Collector> Context<'_, C> {
             if sound {
                 self.state.forwarder.outcomes.push((place, true))
             } else {
-                peering.links.give_up(place)
+                peering.links.reject(place)
             }
         }
     }

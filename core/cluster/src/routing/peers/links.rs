@@ -17,6 +17,7 @@ mod bus;
 mod claims;
 mod discovery;
 mod greeting;
+mod invalid;
 mod levels;
 mod starts;
 mod stream;
@@ -214,6 +215,8 @@ pub struct Links {
     ahead_bytes_max: usize,
     /// What people are to be told.
     told: Vec<String>,
+    /// Whether a connection was closed for an invalid message.
+    has_rejected: bool,
     stopped: bool,
 }
 
@@ -237,6 +240,7 @@ impl Links {
             unsent_bytes_max,
             ahead_bytes_max: AHEAD_BYTES_MAX,
             told: Vec::new(),
+            has_rejected: false,
             stopped: false,
         }
     }
@@ -481,7 +485,7 @@ impl Links {
         fits
     }
 
-    /// Ends the connection to a node that replied what makes no sense.
+    /// Closes the link to a node whose replies are overdue.
     pub fn give_up(&mut self, place: usize) {
         if let State::Up(stream, _) = &mut self.peers[place].state {
             stream.is_over = true;
@@ -495,14 +499,6 @@ impl Links {
             let silent_at = stream.heard_at.plus_millis(DEPOSED_SILENCE_MS_MAX);
             stream.dead_at = stream.dead_at.min(silent_at.max(now.plus_millis(DEPOSED_PONG_MS_MAX)));
         }
-    }
-
-    /// Closes the connection of a remote requester that sent an invalid message.
-    pub fn turn_out(&mut self, name: CoreId) {
-        self.remote_requesters
-            .iter_mut()
-            .filter(|remote_requester| remote_requester.name == name)
-            .for_each(|remote_requester| remote_requester.stream.is_over = true);
     }
 
     /// Whether replies to a requester may carry values. One at a time may overdraw its share.
@@ -708,10 +704,7 @@ impl Links {
             (Kind::Frame, Some((node, _))) => match frame_of(NodeId(node), &body) {
                 Ok(frame) => news.push(News::Frame(frame, body)),
                 Err(why) => {
-                    self.told.push(format!(
-                        "node {node:012x} sent an invalid frame, so its connection was closed: \
-                         {why}; if this continues, replace that node"
-                    ));
+                    self.report_invalid(node, &format!("frame ({why})"));
                     return Err(why);
                 }
             },

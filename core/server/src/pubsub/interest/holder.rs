@@ -124,7 +124,7 @@ impl Context<'_> {
         }
         if sent > self.clock.now.mono || lease.filter.apply(difference).is_none() {
             leases.remove(&place);
-            return self.links().into_iter().for_each(|links| links.give_up(place));
+            return self.links().into_iter().for_each(|links| links.reject(place));
         }
         if sent > Mono(0) {
             lease.end = sent.plus_millis(HELD_MS);

@@ -163,6 +163,16 @@ fn a_member_speaks_in_its_own_name_only() {
     }
 }
 
+#[test]
+fn an_invalid_reply_is_logged_with_its_sender() {
+    let mut links = connected();
+    links.give_up(0);
+    assert!(!links.has_rejected() && links.take_told().is_empty());
+    links.reject(0);
+    assert!(links.has_rejected());
+    assert!(links.take_told().concat().starts_with("node 000000000002 sent an invalid reply"));
+}
+
 /// Who sends one entry for longer than a silence may last hears something meanwhile.
 #[test]
 fn a_long_packet_on_a_slow_way_is_not_taken_for_silence() {
