@@ -1,5 +1,6 @@
 //! Checks and offline changes of a data directory.
 
+pub(crate) mod backlog;
 pub(crate) mod keys;
 pub mod loss;
 pub mod recovery;

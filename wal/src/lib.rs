@@ -64,6 +64,6 @@ pub mod log;
 pub use crate::log::rehome;
 pub use ids::{GroupId, LogId, LogIndex, Term};
 pub use log::{
-    Damage, Entry, EntryRef, HardState, HomeEpoch, Incarnation, OpenError, Options, Participants, Poison,
-    Position, ReadError, Recovered, RecoveredGroup, Unwritable, Wal, agree,
+    Contents, Damage, Entry, EntryRef, HardState, Holding, HomeEpoch, Incarnation, OpenError, Options,
+    Participants, Poison, Position, ReadError, Recovered, RecoveredGroup, Unwritable, Wal, agree,
 };

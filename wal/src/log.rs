@@ -24,7 +24,8 @@
 //! | recovery | `agreement` | cuts an incomplete commit epoch from all logs |
 //! | recovery | `scan` | finds the valid blocks |
 //! | recovery | `records` | extracts their records |
-//! | recovery | `replay` | rebuilds the groups |
+//! | recovery | `replayer`, `replay` | rebuilds the groups |
+//! | recovery | `holding` | decides which entries stay in memory |
 //! | recovery | `open` | starts the next incarnation |
 //!
 //! | promise | how |
@@ -52,6 +53,7 @@ mod fuzz;
 mod golden;
 mod group;
 mod head;
+mod holding;
 mod ids;
 mod metrics;
 mod open;
@@ -63,6 +65,7 @@ mod read;
 mod records;
 pub(crate) mod rehome;
 mod replay;
+mod replayer;
 mod rewrite;
 mod scan;
 mod sums;
@@ -75,6 +78,7 @@ pub use agreement::agree;
 pub use error::{Damage, OpenError, Poison, ReadError, Unwritable};
 pub use format::{Participants, RecordType};
 pub use group::HardState;
+pub use holding::{Contents, Holding};
 pub use ids::{HomeEpoch, Incarnation, Position};
 pub use metrics::Metrics;
 pub use open::Recovered;

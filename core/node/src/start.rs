@@ -461,6 +461,8 @@ impl Node {
                 stores_load_history: true,
                 lanes: self.apply_parallelism,
                 replay_bytes_max: self.row_bytes,
+                // The cache is empty during a start.
+                recovered_bytes_max: floors.cache.bytes() / 4,
                 laggard_bytes_max: self.laggard_bytes,
                 census_bytes_max: (self.settings.memory_bytes_max / 64) as usize
                     / usize::from(self.settings.cores),

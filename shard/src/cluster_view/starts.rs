@@ -103,7 +103,7 @@ enum ReadError {
 
 /// The blocks that a log had when it was opened. Damage may have cut off durable ones. No group of the log votes
 /// again then, so the result passes every comparison.
-pub(crate) fn blocks_found(wal: &Wal, recovered: &Recovered) -> u64 {
+pub(crate) fn blocks_found<Data>(wal: &Wal, recovered: &Recovered<Data>) -> u64 {
     let is_lost = !recovered.damage.is_empty() && recovered.groups.values().all(|group| group.lost.is_some());
     if is_lost { u64::MAX } else { wal.stable_blocks() }
 }

@@ -47,7 +47,9 @@ pub struct Start {
     pub hard_state: HardState,
     /// The point below the first entry.
     pub prev: LogPoint,
-    /// The entries of the log, all of them persisted.
+    /// The first entries of the log, which are applied and not in memory, each with its bytes.
+    pub evicted: Vec<(LogPoint, usize)>,
+    /// The other entries of the log, all of them persisted.
     pub entries: Vec<Entry>,
     /// What the state machine has applied.
     pub applied: LogIndex,
@@ -155,6 +157,7 @@ impl Node {
         let forgets = planted::is("term-not-restored");
         let hard_state = if forgets { HardState::default() } else { start.hard_state };
         let mut cache = EntryCache::new(start.configuration, hard_state, start.prev);
+        start.evicted.into_iter().for_each(|(entry, bytes)| cache.note_evicted(entry, bytes));
         cache.append(&start.entries);
         let config = Config {
             id: start.replica.0,
@@ -596,6 +599,7 @@ impl Node {
             configuration,
             hard_state: HardState { commit: point.index.max(self.committed()).0, ..self.stored_hard_state() },
             prev: point,
+            evicted: Vec::new(),
             entries: (point.index.0 + 1..=last.index.0).map(entry).collect(),
             applied: point.index,
             seed: self.rand.u64(..),

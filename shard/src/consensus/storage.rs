@@ -102,10 +102,18 @@ impl EntryCache {
             && let Some(gone) = self.entries.pop_front_if(|entry| entry.index <= to.0)
         {
             self.bytes -= gone.data.len();
-            self.evicted_bytes += gone.data.len() as u64;
-            self.evicted.pop_back_if(|last| last.term.0 == gone.term);
-            self.evicted.push_back(LogPoint { index: LogIndex(gone.index), term: Term(gone.term) });
+            self.note_evicted(
+                LogPoint { index: LogIndex(gone.index), term: Term(gone.term) },
+                gone.data.len(),
+            );
         }
+    }
+
+    /// Adds the entry after the evicted ones to them. It must not be in memory.
+    pub(super) fn note_evicted(&mut self, entry: LogPoint, bytes: usize) {
+        self.evicted_bytes += bytes as u64;
+        self.evicted.pop_back_if(|last| last.term == entry.term);
+        self.evicted.push_back(entry);
     }
 
     /// Frees what a burst of entries has left of the capacity.

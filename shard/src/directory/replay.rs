@@ -9,7 +9,7 @@ use pinion_wal::{HomeEpoch, LogIndex, RecoveredGroup, Term};
 use raft::eraftpb::EntryType;
 
 /// A group of which nothing was ever logged.
-pub(crate) const fn fresh() -> RecoveredGroup {
+pub(crate) const fn fresh<Data>() -> RecoveredGroup<Data> {
     RecoveredGroup {
         home_epoch: HomeEpoch(0),
         hard_state: pinion_wal::HardState { term: Term(0), vote: 0, commit: LogIndex(0) },

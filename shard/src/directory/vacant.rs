@@ -16,12 +16,12 @@ use crate::consensus::storage::LogPoint;
 pub(crate) const VACATED: u64 = u64::MAX;
 
 /// Whether the node has deleted the tree of this log on purpose.
-pub(crate) const fn is_vacated(log: &RecoveredGroup) -> bool {
+pub(crate) const fn is_vacated<Data>(log: &RecoveredGroup<Data>) -> bool {
     log.hard_state.vote == VACATED && log.entries.is_empty() && log.lost.is_none()
 }
 
 /// Whether a group with this log needs no tree.
-pub(crate) fn needs_no_tree(layout: &Layout, group: GroupId, log: &RecoveredGroup) -> bool {
+pub(crate) fn needs_no_tree<Data>(layout: &Layout, group: GroupId, log: &RecoveredGroup<Data>) -> bool {
     let is_unused = (log.hard_state.term, log.first) == (Term(0), LogIndex(1))
         && log.entries.is_empty()
         && log.lost.is_none();

@@ -7,19 +7,21 @@
 
 use pinion_io::planted;
 use pinion_state::apply::HandOverStep;
-use pinion_wal::LogIndex;
+use pinion_wal::{Contents, LogIndex};
 use raft::eraftpb::{Entry, EntryType};
 
 use super::{Event, Group, Rows};
 
-fn is_adoption(data: &[u8]) -> bool {
+pub(crate) fn is_adoption(data: &[u8]) -> bool {
     matches!(HandOverStep::of_entry(data), Some(HandOverStep::Adopt { .. }))
 }
 
-/// The last `Adopt` among the entries of a recovered log, or 0.
-pub(crate) fn last_adoption(entries: &[pinion_wal::Entry]) -> LogIndex {
+/// The last `Adopt` among the entries of a recovered log, or 0. The open must have held those.
+pub(crate) fn last_adoption(entries: &[pinion_wal::Entry<Contents>]) -> LogIndex {
     let mut normal = entries.iter().filter(|entry| entry.kind == EntryType::EntryNormal as u8);
-    normal.rfind(|entry| is_adoption(&entry.data)).map_or(LogIndex(0), |entry| entry.index)
+    normal
+        .rfind(|entry| entry.data.held().is_some_and(|data| is_adoption(data)))
+        .map_or(LogIndex(0), |entry| entry.index)
 }
 
 impl Group {

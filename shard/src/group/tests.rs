@@ -42,6 +42,7 @@ fn leader() -> Node {
         configuration: ConfState { voters: vec![1, 2], ..ConfState::default() },
         hard_state: HardState::default(),
         prev: LogPoint::default(),
+        evicted: Vec::new(),
         entries: Vec::new(),
         applied: LogIndex(0),
         seed: 1,

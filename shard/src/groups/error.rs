@@ -15,6 +15,14 @@ pub enum OpenError {
         /// Why not.
         error: pinion_wal::OpenError,
     },
+    /// An entry that the open of the log has verified cannot be read again.
+    #[error("the log of group {group} cannot be replayed: {error}; check the disk, and start again")]
+    Reread {
+        /// The group that was being replayed.
+        group: GroupId,
+        /// The cause.
+        error: pinion_wal::ReadError,
+    },
     /// The rows of a group cannot be opened.
     #[error("rows of group {group}: {error}")]
     Rows {

@@ -12,7 +12,7 @@ use pinion_io::task::{Spawner, together};
 use pinion_lsm::{Engine, FlushPoint, KeyRange, Tree, TreeId};
 use pinion_state::catalog::Checkpoint;
 use pinion_state::{Apply, CATALOG_GROUP, CLOCK_GROUP, Configuration, CoreId, Lanes, Layout, Now, State};
-use pinion_wal::{GroupId, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
+use pinion_wal::{Contents, GroupId, Holding, LogId, LogIndex, Recovered, RecoveredGroup, Wal};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
 use super::active_groups::ActiveGroups;
@@ -36,12 +36,15 @@ use crate::cluster_view::epochs::Terms;
 use crate::cluster_view::starts::blocks_found;
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
+use crate::directory::backlog::Backlog;
 use crate::directory::replay::{Memtables, Stuck, fresh, replay};
 use crate::directory::snapshots::remove_leftovers;
 use crate::directory::vacant::{hollow_flush_point, is_vacated, needs_no_tree};
 use crate::directory::{keys, loss};
-use crate::group::adoption::last_adoption;
+use crate::group::adoption::{is_adoption, last_adoption};
 use crate::group::{Group, Late, Led, Machine, ReplicaHealth, ReplicaState, Rows};
+
+type Found = RecoveredGroup<Contents>;
 
 /// So many trees are opened at a time: each waits for the disk again and again, and it serves them together.
 const TREES_AT_A_TIME: usize = 32;
@@ -87,7 +90,10 @@ impl Groups {
     async fn recover(setup: Setup, now: Now) -> Result<Self, OpenError> {
         let Setup { core, layout, disk, spawner, engine, allocator, cluster_view, seed, mut options } = setup;
         let log = LogId(u32::from(core.0));
-        let (mut wal, mut recovered) = Wal::open(&disk, log, options.wal.clone())
+        // The start examines changes of the configuration and adoptions before it replays a group.
+        let is_required = |kind, data: &[u8]| kind != EntryType::EntryNormal as u8 || is_adoption(data);
+        let holding = Holding { bytes_max: options.recovered_bytes_max, is_required };
+        let (mut wal, mut recovered) = Wal::open_holding(&disk, log, options.wal.clone(), holding)
             .await
             .map_err(|error| OpenError::Log { log, error })?;
         cluster_view.starts.note_opened(core, layout.cores, blocks_found(&wal, &recovered));
@@ -128,6 +134,16 @@ impl Groups {
                 together(ids.iter().map(|id| engine.open_tree_behind(TreeId(id.0), first(id)))).await,
             );
         }
+        let mut backlog = Backlog::new(options.recovered_bytes_max);
+        for (&id, tree) in ids.iter().zip(&trees) {
+            if let Some(found) = recovered.groups.get(&id).filter(|found| found.lost.is_none()) {
+                backlog.add(
+                    id,
+                    found,
+                    tree.as_ref().map_or(LogIndex(0), |(_, flush_point)| flush_point.index),
+                );
+            }
+        }
         for (&id, tree) in ids.iter().zip(trees) {
             // Every group has had a record since bootstrap. A group without one is therefore not
             // new: its records may have been in a damaged part of the log.
@@ -144,7 +160,7 @@ impl Groups {
                 }
                 None => found,
             };
-            match opening.member(id, tree, found, &options).await {
+            match opening.member(id, tree, (found, Some((&wal, &mut backlog))), &options).await {
                 Ok((mut member, lack)) => {
                     member.group.at = members.len();
                     members.push(member);
@@ -156,6 +172,7 @@ impl Groups {
                 Err(error) => return Err(error),
             }
         }
+        drop(backlog);
         // A full disk may have kept more in memory.
         engine.set_memtable_bytes_max(memtable_bytes_max);
         if concerns_nobody && closed.is_empty() {
@@ -311,13 +328,17 @@ impl Groups {
                 flush_point = hollow_flush_point(remains.last, known);
                 tree.excise(KeyRange::default(), flush_point.clone());
             }
-            Ok(opening.member(id, Ok((tree, flush_point)), remains.to_log(), &options).await?.0)
+            Ok(opening.member(id, Ok((tree, flush_point)), (remains.to_log(), None), &options).await?.0)
         }
     }
 }
 
 /// The groups of a log that have no tree, and need none.
-async fn find_vacancies(engine: &Engine, layout: &Layout, log: &Recovered) -> Result<Vacancies, OpenError> {
+async fn find_vacancies(
+    engine: &Engine,
+    layout: &Layout,
+    log: &Recovered<Contents>,
+) -> Result<Vacancies, OpenError> {
     let mut vacancies = Vacancies::default();
     for (&id, found) in log.groups.iter().filter(|(id, found)| needs_no_tree(layout, **id, found)) {
         vacancies.insert(id, Remains::of(found));
@@ -330,6 +351,42 @@ async fn find_vacancies(engine: &Engine, layout: &Layout, log: &Recovered) -> Re
     }
     Ok(vacancies)
 }
+
+/// The log and its backlog. A group without entries needs neither.
+type Source<'a> = Option<(&'a Wal, &'a mut Backlog)>;
+
+/// See [`Backlog::next`].
+async fn next_entries(
+    source: &mut Source<'_>,
+    group: GroupId,
+    entries: &mut &[pinion_wal::Entry<Contents>],
+) -> Result<Vec<pinion_wal::Entry>, OpenError> {
+    let Some((wal, backlog)) = source else {
+        assert!(entries.is_empty());
+        return Ok(Vec::new());
+    };
+    backlog.next(wal, group, entries).await.map_err(|error| OpenError::Reread { group, error })
+}
+
+/// Divides the entries of a group into the applied ones up to the last that is not in memory, and the others.
+async fn entries_for_raft(
+    mut source: Source<'_>,
+    group: GroupId,
+    found: &Found,
+    applied: LogIndex,
+) -> Result<RaftEntries, OpenError> {
+    let last = found.entries.iter().rposition(|entry| entry.index <= applied && entry.data.held().is_none());
+    let (evicted, mut rest) = found.entries.split_at(last.map_or(0, |last| last + 1));
+    let mut entries = Vec::with_capacity(rest.len());
+    while !rest.is_empty() {
+        entries.extend(next_entries(&mut source, group, &mut rest).await?.into_iter().map(raft_entry));
+    }
+    let evicted = evicted.iter().map(|it| (LogPoint { index: it.index, term: it.term }, it.data.bytes()));
+    Ok((evicted.collect(), entries))
+}
+
+/// [`Start::evicted`] and [`Start::entries`].
+type RaftEntries = (Vec<(LogPoint, usize)>, Vec<Entry>);
 
 /// What all groups are opened with.
 struct Opening<'a> {
@@ -352,7 +409,7 @@ impl Opening<'_> {
         &self,
         id: GroupId,
         opened: Result<(Tree, FlushPoint), pinion_lsm::OpenError>,
-        found: &RecoveredGroup,
+        found: &Found,
     ) -> Result<(Tree, FlushPoint, Option<String>), OpenError> {
         let unopened = |error| OpenError::Rows { group: id, error };
         let before =
@@ -388,7 +445,7 @@ impl Opening<'_> {
         id: GroupId,
         apply: &mut Apply,
         (flush_point, lack): (&FlushPoint, Option<String>),
-        found: &RecoveredGroup,
+        (found, source): (&Found, &mut Source<'_>),
         options: &Options,
     ) -> Result<(ReplicaHealth, Option<String>), OpenError> {
         if let Some(damage) = &found.lost {
@@ -408,10 +465,18 @@ impl Opening<'_> {
             Memtables { engine: self.engine, seal: self.seal, replay_bytes_max: options.replay_bytes_max };
         let is_alone = self.is_alone(id, apply.state(), found);
         let committed = committed(flush_point, found, is_alone);
-        let entries =
-            found.entries.iter().filter(|entry| entry.index > flush_point.index && entry.index <= committed);
+        let [from, to] =
+            [flush_point.index, committed].map(|index| found.entries.partition_point(|it| it.index <= index));
+        let mut rest = &found.entries[from..to];
+        let replayed = loop {
+            let entries = next_entries(source, id, &mut rest).await?;
+            let replayed = replay(self.disk, apply, entries.iter(), memtables).await;
+            if replayed.is_err() || rest.is_empty() {
+                break replayed;
+            }
+        };
         // What it could not execute when it ran it cannot execute now; the other groups can.
-        match replay(self.disk, apply, entries, memtables).await {
+        match replayed {
             Ok(()) => Ok((ReplicaHealth::Healthy, None)),
             Err(Stuck::Halted(halt)) => {
                 apply.tree().forget_active();
@@ -439,7 +504,7 @@ impl Opening<'_> {
         &self,
         id: GroupId,
         tree: Result<(Tree, FlushPoint), pinion_lsm::OpenError>,
-        found: RecoveredGroup,
+        (found, mut source): (Found, Source<'_>),
         options: &Options,
     ) -> Result<(Member, Option<String>), OpenError> {
         let (tree, flush_point, lack) = self.rows(id, tree, &found).await?;
@@ -452,7 +517,7 @@ impl Opening<'_> {
         let lack = lack.or_else(|| is_hollow.then(String::new));
         let is_alone = lack.is_none() && self.is_alone(id, apply.state(), &found);
         let (replica_health, lack) =
-            self.recover(id, &mut apply, (&flush_point, lack), &found, options).await?;
+            self.recover(id, &mut apply, (&flush_point, lack), (&found, &mut source), options).await?;
         // With replicas elsewhere the log may begin before the tables end.
         let flushed = if is_alone { flush_point.index } else { LogIndex(found.first.0 - 1) };
         let configuration = self.configuration(id, apply.state());
@@ -460,7 +525,11 @@ impl Opening<'_> {
         // Who votes stood with the rows.
         let voters = if lack.is_some() { ConfState::default() } else { configuration.to_raft() };
         let last_adoption = last_adoption(&found.entries);
-        let mut node = self.node(id, &flush_point, found, &apply, voters, (is_sound, is_alone));
+        let entries = match is_sound && !is_alone {
+            true => entries_for_raft(source, id, &found, apply.applied().0).await?,
+            false => RaftEntries::default(),
+        };
+        let mut node = self.node(id, &flush_point, (&found, entries), &apply, voters, (is_sound, is_alone));
         if lack.is_some() {
             apply.give_up_rows(apply.applied().0);
             node.abstain();
@@ -499,33 +568,33 @@ impl Opening<'_> {
         &self,
         id: GroupId,
         flush_point: &FlushPoint,
-        found: RecoveredGroup,
+        (found, (evicted, entries)): (&Found, RaftEntries),
         apply: &Apply,
         configuration: ConfState,
         (is_sound, is_alone): (bool, bool),
     ) -> Node {
         let (applied, applied_term) = apply.applied();
         let found_state = found.hard_state;
-        let commit = committed(flush_point, &found, is_alone).0;
-        let (term, vote, commit, prev, entries, applied) = if !is_sound {
+        let commit = committed(flush_point, found, is_alone).0;
+        let (term, vote, commit, prev, applied) = if !is_sound {
             let prev = LogPoint { index: flush_point.index, term: flush_point.term };
             let term = found_state.term.max(flush_point.term);
-            (term, 0, flush_point.index.0, prev, Vec::new(), flush_point.index)
+            (term, 0, flush_point.index.0, prev, flush_point.index)
         } else if is_alone {
             // Everything stable is committed and was applied: nothing of it is asked for again.
             let prev = LogPoint { index: applied, term: applied_term };
             let vote = if found_state.term >= applied_term { found_state.vote } else { 0 };
-            (found_state.term.max(applied_term), vote, applied.0, prev, Vec::new(), applied)
+            (found_state.term.max(applied_term), vote, applied.0, prev, applied)
         } else {
             let prev = LogPoint { index: LogIndex(found.first.0 - 1), term: found.prev_term };
-            let entries = found.entries.into_iter().map(raft_entry).collect();
-            (found_state.term, found_state.vote, commit, prev, entries, applied)
+            (found_state.term, found_state.vote, commit, prev, applied)
         };
         Node::new(Start {
             replica: self.layout.replica(),
             configuration,
             hard_state: HardState { term: term.0, vote, commit, ..HardState::default() },
             prev,
+            evicted,
             entries,
             applied,
             seed: self.seed ^ u64::from(id.0).wrapping_mul(0x9e37_79b9_7f4a_7c15),
@@ -540,19 +609,19 @@ impl Opening<'_> {
     }
 
     /// Whether nobody else had anything of a group, or was about to, at any entry that was found.
-    fn is_alone(&self, id: GroupId, state: &State, found: &RecoveredGroup) -> bool {
+    fn is_alone(&self, id: GroupId, state: &State, found: &Found) -> bool {
         let is_alone = |configuration: Configuration| configuration.is_alone(self.layout.replica());
         // A lone node changes its configuration too, to raise the feature level.
-        let stays_alone = |entry: &pinion_wal::Entry| {
+        let stays_alone = |entry: &pinion_wal::Entry<Contents>| {
             entry.kind == EntryType::EntryNormal as u8
-                || Configuration::decode(&entry.data).is_some_and(is_alone)
+                || entry.data.held().and_then(|data| Configuration::decode(data)).is_some_and(is_alone)
         };
         is_alone(self.configuration(id, state)) && found.entries.iter().all(stays_alone)
     }
 }
 
 /// The last entry that is known to be committed.
-fn committed(flush_point: &FlushPoint, found: &RecoveredGroup, is_alone: bool) -> LogIndex {
+fn committed(flush_point: &FlushPoint, found: &Found, is_alone: bool) -> LogIndex {
     if is_alone {
         return found.entries.last().map_or(flush_point.index, |last| last.index.max(flush_point.index));
     }
@@ -571,7 +640,7 @@ pub(super) fn raft_entry(entry: pinion_wal::Entry) -> Entry {
 
 /// Whether the process ended after the rows were replaced by those of another replica, and before the log had followed: it ends before
 /// them, or contradicts them.
-fn is_beyond_log(flush_point: &FlushPoint, found: &RecoveredGroup) -> bool {
+fn is_beyond_log(flush_point: &FlushPoint, found: &Found) -> bool {
     let is_copied = State::decode(&flush_point.state).is_ok_and(|state| state.copied);
     let last = flush_point.index.0.checked_sub(found.first.0).and_then(|at| usize::try_from(at).ok());
     let term = match last {
@@ -582,17 +651,13 @@ fn is_beyond_log(flush_point: &FlushPoint, found: &RecoveredGroup) -> bool {
 }
 
 /// What a log has that begins anew behind the rows: votes, and no entries.
-fn behind(flush_point: &FlushPoint, found: RecoveredGroup) -> RecoveredGroup {
+fn behind(flush_point: &FlushPoint, found: Found) -> Found {
     let (first, prev_term) = (flush_point.index.next(), flush_point.term);
     RecoveredGroup { first, prev_term, entries: Vec::new(), ..found }
 }
 
 /// The log must hold every entry behind the rows, and begin no later.
-fn check_continuity(
-    group: GroupId,
-    flush_point: &FlushPoint,
-    found: &RecoveredGroup,
-) -> Result<(), OpenError> {
+fn check_continuity(group: GroupId, flush_point: &FlushPoint, found: &Found) -> Result<(), OpenError> {
     // A vote is logged before the entries of its term: a leader's entries without it were never acknowledged here.
     if let Some(last) = found.entries.last().filter(|last| last.term > found.hard_state.term) {
         return Err(OpenError::Vote { group, term: found.hard_state.term, entry: last.term });

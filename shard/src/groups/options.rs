@@ -19,6 +19,8 @@ pub struct Options {
     /// Bytes that memtables may take while the log is replayed and the disk takes no rows, if that is more than their budget:
     /// what was in memory when the disk became full must fit again, also when other cores held it, or writes that waited for room.
     pub replay_bytes_max: usize,
+    /// Bytes of entries that a start holds when it opens the log. It reads the others in passes of the same size.
+    pub recovered_bytes_max: usize,
     /// Bytes of entries that the groups of the core keep in memory, together, for replicas that lack them. When there are more, the
     /// groups that keep most leave their oldest ones to the log.
     pub laggard_bytes_max: usize,
@@ -68,6 +70,7 @@ impl Default for Options {
             append_bytes_max: ENTRY_BYTES_MAX,
             proposal_bytes_max: 128 << 20,
             replay_bytes_max: 0,
+            recovered_bytes_max: 64 << 20,
             laggard_bytes_max: 64 << 20,
             laggard_entries_max: 1 << 20,
             piece_bytes: 256 << 10,

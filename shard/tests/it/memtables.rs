@@ -187,6 +187,27 @@ fn damaged_tables_that_hold_up_the_others_are_told() {
     assert_eq!(node.cores()[0].damaged_tables(), 1);
 }
 
+/// O1, D1: the groups share the blocks of the log, and the passes of the replay end within groups.
+#[test]
+fn a_log_above_the_limit_of_a_start_is_replayed_in_passes() {
+    let mut node = start(None, 64 << 20);
+    let mut load = Load::new(1, GROUPS);
+    assert!(load.drive(&mut node, 3_000));
+    let image = node.into_disk().crashed(Pattern::Nothing, 1);
+    let digests = [usize::MAX, 200 << 10, 0].map(|recovered_bytes_max| {
+        let mut options = options(BUDGET_BYTES);
+        options.groups_options.recovered_bytes_max = recovered_bytes_max;
+        let disk = SimDisk::from_image(image.clone(), 1, Faults::default());
+        let mut node = SimNode::start(disk, options).unwrap_or_else(|refused| panic!("{}", refused.1));
+        let digest =
+            |group| node.cores()[0].machine(GroupId(16 + group)).expect("it is there").state().digest;
+        let digests = Vec::from_iter((0..GROUPS).map(digest));
+        load.verify(&mut node).unwrap_or_else(|lost| panic!("{lost}"));
+        digests
+    });
+    assert!(digests.iter().all(|other| *other == digests[0]), "{digests:?}");
+}
+
 /// O1: a start fills no more than the budget of the memtables, whatever the log holds.
 #[test]
 fn a_replay_stays_within_the_budget() {

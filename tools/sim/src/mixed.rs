@@ -152,6 +152,7 @@ fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> (Patient, bool) {
     if rng.u8(..5) == 0 {
         options.reads = ReadMode::Replica;
     }
+    options.shard.recovered_bytes_max = [0, 16 << 10, 96 << 10, usize::MAX][seed as usize / 2 % 4];
     let node = |node: usize| NodeOptions {
         cores: rng.u16(1..=cores_max),
         key_ring: crate::key_ring(seed, node as u64),

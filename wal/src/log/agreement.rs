@@ -17,7 +17,7 @@ use pinion_io::planted;
 use super::error::OpenError;
 use super::format::{self, Block, Part, Participants};
 use super::head::Head;
-use super::ids::{BlockNumber, Epoch};
+use super::ids::BlockNumber;
 use super::open::{dir_of, segment_numbers};
 use super::read::{self, valid};
 use super::scan::{self, Found};
@@ -113,8 +113,7 @@ async fn read_tail(disk: &Disk, log: LogId) -> Result<Tail, OpenError> {
         return Ok(Tail::empty(log, head.lives.last().is_some_and(|life| life.start < head.stable)));
     }
     // No record is needed.
-    let files =
-        read::read_segments(disk, &dir, &Head { oldest: Epoch(u64::MAX), ..head.clone() }, &numbers).await?;
+    let files = read::read_segments(disk, &dir, &head, &numbers, 0).await?;
     for scanned in &files {
         disk.sync(scanned.file.file).await?;
         disk.close(scanned.file.file).await?;

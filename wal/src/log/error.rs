@@ -27,6 +27,16 @@ pub enum OpenError {
     /// The disk failed; try again when it is repaired.
     #[error("the log cannot be opened: {0}")]
     Disk(#[from] DiskError),
+    /// Two reads of one block have returned different bytes.
+    #[error(
+        "{file} reads differently each time at byte {offset}: check the disk and the memory, and start again"
+    )]
+    Unsteady {
+        /// The file.
+        file: String,
+        /// The start of the block.
+        offset: u64,
+    },
     /// The small file that tells which incarnations count is damaged or missing: restore it or the whole directory,
     /// unless this is a replica, which would forget what it has promised.
     #[error(

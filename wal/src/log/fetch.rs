@@ -57,17 +57,42 @@ impl Wal {
             let before = usize::try_from(first.0.checked_sub(state.first)?).ok()?;
             Some(state.addresses.iter().skip(before).take(count.min(ENTRIES_MAX)).copied().collect())
         });
-        let fetch = Fetch {
+        self.fetch(addresses.unwrap_or_default()).entries(group, first, bytes)
+    }
+
+    /// Reads entries of any groups in one pass over the log. Omits those that the log does not have or that are not stable.
+    ///
+    /// # Errors
+    /// As [`Wal::read_entries`].
+    pub async fn read_scattered(
+        &self,
+        wanted: impl Iterator<Item = (GroupId, LogIndex)>,
+    ) -> Result<Vec<(GroupId, Entry)>, ReadError> {
+        let mut places = Vec::from_iter(wanted.filter_map(|(group, index)| {
+            let state = self.groups.get(&group)?;
+            let at = usize::try_from(index.0.checked_sub(state.first)?).ok()?;
+            Some((*state.addresses.get(at)?, group, index))
+        }));
+        places.sort_unstable();
+        let (mut fetch, mut entries) = (self.fetch(places.iter().map(|place| place.0).collect()), Vec::new());
+        for (address, group, index) in places {
+            fetch.ahead.pop_front();
+            entries.extend(fetch.entry(group, index, address).await?.map(|entry| (group, entry)));
+        }
+        Ok(entries)
+    }
+
+    fn fetch(&self, ahead: VecDeque<Address>) -> Fetch {
+        Fetch {
             disk: self.disk.clone(),
             log: self.id,
             dir: self.dir.clone(),
             segments: self.segments.iter().cloned().collect(),
             stable: self.stable_block,
-            ahead: addresses.unwrap_or_default(),
+            ahead,
             window: None,
             opener: Opener::new(self.disk.keys()),
-        };
-        fetch.entries(group, first, bytes)
+        }
     }
 }
 
@@ -185,7 +210,7 @@ impl Fetch {
     /// Reads blocks, and those of the entries that follow closely, as far as one read of one segment goes.
     async fn read(&self, first: BlockNumber, mut last: BlockNumber) -> Result<Window, ReadError> {
         for next in self.ahead.iter().map(|address| address.block()) {
-            if next < first || next > last.plus(GAP_BLOCKS_MAX) {
+            if next < first || next > last.plus(GAP_BLOCKS_MAX) || last >= first.plus(READ_BLOCKS_MAX) {
                 break;
             }
             last = last.max(next);

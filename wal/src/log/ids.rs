@@ -34,7 +34,7 @@ impl BlockNumber {
 }
 
 /// A byte among the records of the log: its block, and how many bytes of records stand before it there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Address(u64);
 
 impl Address {

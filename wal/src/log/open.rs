@@ -2,32 +2,33 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use pinion_io::crypto::{Keys, Opener, Unopened};
+use bytes::Bytes;
 use pinion_io::disk::{BLOCK_BYTES, Cause, Disk, DiskError};
 use pinion_io::{Mono, planted};
 
 use super::background::{Background, build_segment};
 use super::batching::Batching;
-use super::encryption::{Encryption, open_body};
+use super::encryption::Encryption;
 use super::error::{Damage, OpenError};
-use super::format::{BLOCK_PAYLOAD_BYTES, COUNT_MAX, RECORD_HEADER_BYTES};
+use super::format::COUNT_MAX;
 use super::head::Head;
+use super::holding::{Contents, Holding, all_held};
 use super::ids::{Incarnation, Position};
 use super::options::Options;
 use super::parts::Parts;
 use super::pool::{self, Pool};
 use super::read::{self, Scanned};
-use super::records::{Assembler, Record};
-use super::replay::{RecoveredGroup, Replay};
-use super::scan::{self, Chain, Found};
-use super::wal::{SegmentFile, Wal};
+use super::replay::RecoveredGroup;
+use super::replayer::Replayer;
+use super::scan::{self, Chain};
+use super::wal::Wal;
 use crate::{GroupId, LogId};
 
 /// What an open found.
 #[derive(Clone, Debug, Default)]
-pub struct Recovered {
+pub struct Recovered<Data = Bytes> {
     /// The groups whose home this log is.
-    pub groups: BTreeMap<GroupId, RecoveredGroup>,
+    pub groups: BTreeMap<GroupId, RecoveredGroup<Data>>,
     /// The incarnation that this open began.
     pub incarnation: Incarnation,
     /// Every damage that was found, now or at an earlier open, and that nobody has
@@ -35,7 +36,7 @@ pub struct Recovered {
     pub damage: Vec<Damage>,
 }
 
-impl Recovered {
+impl<Data> Recovered<Data> {
     /// Why a group that the owner knows to live in this log must not be served from it as it is: its records are
     /// damaged, or there is damage in which all of them may have stood. `None` of a group that is not in `groups` means
     /// that it never had a record here.
@@ -69,7 +70,25 @@ impl Wal {
     ///
     /// # Panics
     /// When the options contradict each other ([`Options::check`]).
-    pub async fn open(disk: &Disk, log: LogId, mut options: Options) -> Result<(Self, Recovered), OpenError> {
+    pub async fn open(disk: &Disk, log: LogId, options: Options) -> Result<(Self, Recovered), OpenError> {
+        let (wal, Recovered { groups, incarnation, damage }) =
+            Self::open_holding(disk, log, options, Holding::ALL).await?;
+        Ok((wal, Recovered { groups: all_held(groups), incarnation, damage }))
+    }
+
+    /// Like [`Wal::open`], but holds only some entries in memory.
+    ///
+    /// # Errors
+    /// As [`Wal::open`].
+    ///
+    /// # Panics
+    /// As [`Wal::open`].
+    pub async fn open_holding(
+        disk: &Disk,
+        log: LogId,
+        mut options: Options,
+        holding: Holding,
+    ) -> Result<(Self, Recovered<Contents>), OpenError> {
         options.check();
         let dir = dir_of(log);
         let names = list_or_create(disk, &dir).await?;
@@ -83,14 +102,15 @@ impl Wal {
         let keys = disk.keys();
         let mut encryption = Encryption::open(&keys, &mut head.keys, is_new)
             .map_err(|error| OpenError::Key { file: dir.clone(), error })?;
-        let files = read::read_segments(disk, &dir, &head, &numbers).await?;
+        let mut files = read::read_segments(disk, &dir, &head, &numbers, holding.bytes_max).await?;
         let chain = scan::chain(log, &head, &files);
         // The log goes on above every number that it finds: near the largest it would write blocks that no open reads.
         let number = chain.next_epoch.0.max(chain.end.0);
         if number > COUNT_MAX / 2 {
             return Err(OpenError::Absurd { dir, number });
         }
-        let outcome = replay(log, &keys, &head, &chain, &files)?;
+        let outcome =
+            Replayer::new(log, &keys, &head, (&chain, &files), holding).read(disk, &mut files).await?;
         let mut damages = outcome.damages;
         // What told it first may be gone since.
         damages.extend(head.damage.filter(|known| !damages.contains(known)));
@@ -183,52 +203,6 @@ async fn list_or_create(disk: &Disk, dir: &str) -> Result<Vec<String>, DiskError
         Ok(names) if names.is_empty() => disk.sync_dir("").await.map(|()| names),
         other => other,
     }
-}
-
-pub(super) fn replay(
-    log: LogId,
-    keys: &Keys,
-    head: &Head,
-    chain: &Chain,
-    files: &[Scanned],
-) -> Result<super::replay::Outcome, OpenError> {
-    let (dir, mut opener) = (&dir_of(log), Opener::new(keys.clone()));
-    let blocks: usize = files.iter().map(|file| file.blocks.len()).sum();
-    let mut replay = Replay::new(dir, head.accepted, blocks * BLOCK_PAYLOAD_BYTES / RECORD_HEADER_BYTES);
-    let mut assembler = Assembler::default();
-    for found in &chain.found {
-        match found {
-            Found::Damage { damage, start } => {
-                assembler.interrupt();
-                replay.damage(*damage, *start);
-            }
-            Found::Flush { segment, slot, blocks, bytes } => {
-                let (segment, file) = &chain.segments[*segment];
-                let file = &files[*file];
-                let payload = file.payload(*slot, *blocks, *bytes);
-                replay.at(segment.base.plus(*slot as u64));
-                let (path, mut unopened) = (|| SegmentFile::path(dir, file.file.number), None);
-                let fed = assembler.feed(&payload, segment.start_of(*slot), |record| {
-                    let header = record.header;
-                    match record.body.map(|body| open_body(&mut opener, log, &header, body)).transpose() {
-                        Ok(body) => replay.record(Record { body, ..record }),
-                        Err(Unopened::Key(error)) => unopened = Some(OpenError::Key { file: path(), error }),
-                        Err(Unopened::NotAuthentic) => {
-                            let (group, index) = (header.group, header.index);
-                            unopened = Some(OpenError::NotAuthentic { file: path(), group, index });
-                        }
-                    }
-                });
-                unopened.map_or(Ok(()), Err)?;
-                fed.map_err(|unknown| OpenError::Version {
-                    file: path(),
-                    found: u32::from(unknown.record),
-                    known: super::format::RecordType::Restart as u32,
-                })?;
-            }
-        }
-    }
-    Ok(replay.finish(chain.oldest))
 }
 
 async fn raise_incarnation(

@@ -13,12 +13,13 @@ use crate::{GroupId, LogIndex, Term};
 use super::error::Damage;
 use super::format::{COUNT_MAX, RecordType, u64_at};
 use super::group::{GroupState, HardState, LossMark, NO_FILE, References};
+use super::holding::{Contents, Holder};
 use super::ids::{BlockNumber, Epoch, HomeEpoch, Start};
 use super::records::Record;
 
 /// An entry as it was appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct Entry<Data = Bytes> {
     /// Its index.
     pub index: LogIndex,
     /// Its term.
@@ -26,12 +27,19 @@ pub struct Entry {
     /// What the owner said it is.
     pub kind: u8,
     /// Its contents.
-    pub data: Bytes,
+    pub data: Data,
+}
+
+impl<Data> Entry<Data> {
+    /// The same entry with other contents.
+    pub const fn with<Other>(&self, data: Other) -> Entry<Other> {
+        Entry { index: self.index, term: self.term, kind: self.kind, data }
+    }
 }
 
 /// A group as it stands in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecoveredGroup {
+pub struct RecoveredGroup<Data = Bytes> {
     /// How often it has moved between logs.
     pub home_epoch: HomeEpoch,
     /// Its hard state; the commit index is at most that of the last entry.
@@ -43,7 +51,7 @@ pub struct RecoveredGroup {
     /// The term of the entry before it.
     pub prev_term: Term,
     /// The entries from `first` on, without gaps.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<Entry<Data>>,
     /// Records that may have been acknowledged are lost: the group must not be served from this log, nor vote or
     /// acknowledge as the replica it was, until a person accepts the loss.
     pub lost: Option<Damage>,
@@ -52,14 +60,13 @@ pub struct RecoveredGroup {
 struct Replayed {
     state: GroupState,
     /// From `state.first` on.
-    slots: Vec<Option<(Entry, Start)>>,
+    slots: Vec<Option<(Entry<Contents>, Start)>>,
     /// Damages up to this one are known not to concern it.
     cleared: usize,
     lost: Option<usize>,
     summary: u64,
 }
 
-#[derive(Default)]
 pub(super) struct Replay {
     dir: String,
     groups: BTreeMap<GroupId, Replayed>,
@@ -74,19 +81,21 @@ pub(super) struct Replay {
     summaries: u64,
     /// The segment whose summaries are read.
     list: Epoch,
+    pub holder: Holder,
 }
 
 /// What replay leaves: states for the log, groups for its owner.
 pub(super) struct Outcome {
     pub states: BTreeMap<GroupId, GroupState>,
     pub references: References,
-    pub groups: BTreeMap<GroupId, RecoveredGroup>,
+    pub groups: BTreeMap<GroupId, RecoveredGroup<Contents>>,
     pub damages: Vec<LossMark>,
 }
 
 impl Replay {
-    pub fn new(dir: &str, accepted: BlockNumber, entries_max: usize) -> Self {
-        Self { dir: dir.to_owned(), summaries: 1, accepted, entries_max, ..Self::default() }
+    pub fn new(dir: &str, accepted: BlockNumber, entries_max: usize, holder: Holder) -> Self {
+        let (groups, damages, at, list) = Default::default();
+        Self { dir: dir.to_owned(), groups, damages, accepted, entries_max, at, summaries: 1, list, holder }
     }
 
     pub fn damage(&mut self, damage: LossMark, start: BlockNumber) {
@@ -110,7 +119,7 @@ impl Replay {
             RecordType::Seen => drop(self.known(header.group, header.sequence, 0)),
             RecordType::Adopt => self.adopt(&record),
             RecordType::Release => drop(self.groups.remove(&header.group)),
-            _ => self.of_group(record),
+            _ => self.of_group(&record),
         }
     }
 
@@ -146,12 +155,16 @@ impl Replay {
         let Some(replayed) = self.known(record.header.group, record.header.sequence, 1) else { return };
         replayed.lost.get_or_insert(damage);
         if is_entry(record) {
-            replayed.entry(record.clone());
+            replayed.entry(record, None);
         }
     }
 
-    fn of_group(&mut self, record: Record) {
+    fn of_group(&mut self, record: &Record) {
         let header = record.header;
+        let entry = record.body.as_ref().filter(|_| is_entry(record)).map(|body| {
+            let data = self.holder.contents(header.kind, body);
+            Entry { index: header.index, term: header.term, kind: header.kind, data }
+        });
         let Some(replayed) = self.known(header.group, header.sequence, 1) else { return };
         let state = &mut replayed.state;
         let index = header.index.0;
@@ -163,14 +176,14 @@ impl Replay {
         match header.record {
             RecordType::Entry => {
                 state.hard_state.commit = state.hard_state.commit.max(header.commit);
-                replayed.entry(record);
+                replayed.entry(record, entry);
             }
             RecordType::EntryAgain => {
                 let Some(at) = index.checked_sub(state.first) else { return };
                 let Some(slot) = usize::try_from(at).ok().and_then(|at| replayed.slots.get_mut(at)) else {
                     return;
                 };
-                if let Some(entry) = entry_of(&record) {
+                if let Some(entry) = entry {
                     *slot = Some((entry, record.start));
                 }
             }
@@ -316,7 +329,7 @@ impl Replay {
         replayed: Replayed,
         oldest: Epoch,
         references: &mut References,
-    ) -> (GroupState, RecoveredGroup) {
+    ) -> (GroupState, RecoveredGroup<Contents>) {
         let Replayed { mut state, slots, lost, .. } = replayed;
         if let Some(lost) = lost {
             state.loss = Some(Box::new(self.damages[lost].0));
@@ -356,7 +369,7 @@ impl Record {
 }
 
 impl Replayed {
-    fn entry(&mut self, record: Record) {
+    fn entry(&mut self, record: &Record, entry: Option<Entry<Contents>>) {
         let index = record.header.index.0;
         let Some(at) = index.checked_sub(self.state.first) else { return };
         let at = usize::try_from(at).expect("entries fit memory");
@@ -368,7 +381,7 @@ impl Replayed {
         self.state.last = index;
         self.state.last_term = record.header.term;
         // An entry without its beginning was dropped, as records further on tell.
-        self.slots.push(entry_of(&record).map(|entry| (entry, record.start)));
+        self.slots.push(entry.map(|entry| (entry, record.start)));
     }
 
     /// Takes over what a summary tells of a group that lost records.
@@ -407,13 +420,4 @@ impl Replayed {
 
 fn is_entry(record: &Record) -> bool {
     matches!(record.header.record, RecordType::Entry | RecordType::EntryAgain)
-}
-
-fn entry_of(record: &Record) -> Option<Entry> {
-    Some(Entry {
-        index: record.header.index,
-        term: record.header.term,
-        kind: record.header.kind,
-        data: record.body.clone()?,
-    })
 }

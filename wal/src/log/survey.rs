@@ -12,11 +12,13 @@ use super::encryption::open_body;
 use super::error::{Damage, OpenError};
 use super::format::{self, Block, RecordType};
 use super::head::Head;
+use super::holding::{Holding, all_held};
 use super::ids::HomeEpoch;
-use super::open::{dir_of, replay};
+use super::open::dir_of;
 use super::read::Scanned;
 use super::records::Assembler;
 use super::replay::RecoveredGroup;
+use super::replayer::Replayer;
 use super::scan::{self, Chain, Found};
 use super::wal::SegmentFile;
 use crate::{GroupId, LogId, LogIndex, Term};
@@ -148,11 +150,20 @@ impl Survey {
             |&(number, bytes): &(u32, &[u8])| Scanned::of_bytes(number, bytes, |block| head.needs(block));
         let files: Vec<Scanned> = segments.iter().map(read).collect();
         let chain = scan::chain(log, &head, &files);
-        let outcome = replay(log, keys, &head, &chain, &files)?;
+        let outcome = Replayer::new(log, keys, &head, (&chain, &files), Holding::ALL).run(&files)?;
         let mut damages = outcome.damages;
         damages.extend(head.damage.filter(|known| !damages.contains(known)));
         let damage = damages.iter().map(|mark| mark.damage(&dir)).collect();
-        Ok(Self { log, keys: keys.clone(), dir, files, chain, groups: outcome.groups, damage, halves })
+        Ok(Self {
+            log,
+            keys: keys.clone(),
+            dir,
+            files,
+            chain,
+            groups: all_held(outcome.groups),
+            damage,
+            halves,
+        })
     }
 
     /// The groups whose home this log is.

@@ -14,7 +14,10 @@ const ROOMY: u64 = 64 << 20;
 
 /// Three nodes whose logs keep so many bytes, of which the last has missed all writes.
 fn without_one(default: u64, retained_bytes_max: u64) -> Cluster {
-    let mut options = NodeOptions::small(1, 1, seed(default));
+    with_options_without_one(NodeOptions::small(1, 1, seed(default)), retained_bytes_max)
+}
+
+fn with_options_without_one(mut options: NodeOptions, retained_bytes_max: u64) -> Cluster {
     (options.shard.laggard_bytes_max, options.shard.wal.retained_bytes_max) = (0, retained_bytes_max);
     let mut cluster = Cluster::start(vec![options; 3]);
     cluster.run_until(MILLIS, |_| false);
@@ -59,6 +62,20 @@ fn it_catches_up_from_the_log_of_its_leader() {
             (WRITES..2 * WRITES).contains(&read) && snapshots == 0,
             "{read} entries, {snapshots} snapshots"
         );
+    }
+}
+
+/// O1
+#[test]
+fn it_catches_up_from_entries_that_a_restart_has_left_on_the_disk() {
+    for recovered_bytes_max in [0, 40 << 10] {
+        let mut options = NodeOptions::small(1, 1, seed(135));
+        options.shard.recovered_bytes_max = recovered_bytes_max;
+        let mut cluster = with_options_without_one(options, ROOMY);
+        (0..2).for_each(|node| cluster.crash(node, Pattern::Nothing));
+        (0..2).for_each(|node| cluster.restart(node));
+        let (read, snapshots) = come_back(&mut cluster);
+        assert!(read >= WRITES && snapshots == 0, "{read} entries, {snapshots} snapshots");
     }
 }
 

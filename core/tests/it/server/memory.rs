@@ -178,6 +178,21 @@ fn resident_memory_stays_within_its_bound() {
     assert_eq!(server.connect().ask(&["GET", "a"]), "b");
 }
 
+/// O1: the log of the first server is larger than the memory of the second.
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn a_long_log_is_recovered_within_the_bound() {
+    let scratch = Scratch::new("long-log");
+    let Some(cpus) = super::cpus(1) else { return };
+    let mut server = Server::start(&scratch, &["--cores", &cpus, "--memory", "8GiB"]);
+    write_rows(&server, 1, 2 * WRITTEN_BYTES, 50_000..100_000, 20);
+    let keys = server.connect().ask(&["DBSIZE"]);
+    server.kill();
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", &format!("{MEMORY_MIB}MiB")]);
+    check_peak(&server, "the recovery");
+    assert_eq!(server.connect().ask(&["DBSIZE"]), keys);
+}
+
 /// Sends commands of a few KB together that each write a row of 4 MiB, and waits for the replies.
 fn write_much_in_few_bytes(server: &Server) {
     const ROWS: usize = 100;

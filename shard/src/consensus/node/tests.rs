@@ -11,6 +11,7 @@ fn start(replica: u64, voters: &[u64], seed: u64) -> Start {
         configuration: ConfState { voters: voters.to_vec(), ..ConfState::default() },
         hard_state: HardState::default(),
         prev: LogPoint::default(),
+        evicted: Vec::new(),
         entries: Vec::new(),
         applied: LogIndex(0),
         seed,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use pinion_io::Mono;
 use pinion_io::task::{Class, Join};
 use pinion_state::Replies;
-use pinion_wal::{GroupId, HardState, LogIndex, Position, RecoveredGroup, Term};
+use pinion_wal::{Contents, GroupId, HardState, LogIndex, Position, RecoveredGroup, Term};
 use raft::eraftpb::MessageType;
 
 use super::Vacancies;
@@ -42,12 +42,12 @@ pub(in crate::groups) struct Remains {
 }
 
 impl Remains {
-    pub const fn of(log: &RecoveredGroup) -> Self {
+    pub const fn of(log: &RecoveredGroup<Contents>) -> Self {
         let last = LogPoint { index: LogIndex(log.first.0 - 1), term: log.prev_term };
         Self { term: log.hard_state.term, last }
     }
 
-    pub fn to_log(self) -> RecoveredGroup {
+    pub fn to_log(self) -> RecoveredGroup<Contents> {
         let Self { term, last } = self;
         let vote = if term > Term(0) { VACATED } else { 0 };
         let hard_state = HardState { term, vote, commit: last.index };

@@ -42,6 +42,76 @@ fn records_across_reads_are_put_together() {
     });
 }
 
+/// Writes entries of three groups in turn. Every hundredth has the kind 1.
+async fn write_interleaved(disk: &Disk) {
+    let (mut rng, (mut wal, _)) =
+        (fastrand::Rng::with_seed(2), Wal::open(disk, LogId(0), large()).await.unwrap());
+    for index in 1..=400 {
+        for group in (1..=3).map(GroupId) {
+            let mut data = vec![0; if rng.u8(..) == 0 { 3_500_000 } else { rng.usize(..8_000) }];
+            rng.fill(&mut data);
+            let entry = EntryRef { kind: u8::from(index % 100 == 0), ..entry(index, &data) };
+            wal.append_entries(group, LogIndex(0), &[entry]);
+            if rng.u8(..16) == 0 {
+                wal.settle().await.unwrap();
+            }
+        }
+    }
+    wal.settle().await.unwrap();
+    assert!(wal.segments.len() > 1);
+    wal.close().await.unwrap();
+}
+
+/// O1
+#[test]
+fn an_open_holds_only_its_limit_and_the_other_entries_can_be_read() {
+    let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+    block_on(&disk, &mut sim, None, async {
+        write_interleaved(&disk).await;
+        let (wal, whole) = Wal::open(&disk, LogId(0), large()).await.unwrap();
+        wal.close().await.unwrap();
+        for bytes_max in [0, 4 << 20] {
+            let holding = Holding { bytes_max, is_required: |kind, _| kind == 1 };
+            let (wal, found) = Wal::open_holding(&disk, LogId(0), large(), holding).await.unwrap();
+            let all = || found.groups.iter().flat_map(|(id, it)| it.entries.iter().map(|entry| (*id, entry)));
+            assert!(all().all(|(_, entry)| entry.kind == 0 || entry.data.held().is_some()));
+            let optional = all().filter(|(_, entry)| entry.kind == 0);
+            let held_bytes: usize =
+                optional.filter_map(|(_, entry)| entry.data.held()).map(|it| it.len()).sum();
+            assert!(held_bytes <= bytes_max && (held_bytes > 0) == (bytes_max > 0), "{held_bytes}");
+
+            let missing = all().filter(|(_, entry)| entry.data.held().is_none());
+            let mut entries = wal.read_scattered(missing.map(|(id, entry)| (id, entry.index))).await.unwrap();
+            entries
+                .extend(all().filter_map(|(id, entry)| Some((id, entry.with(entry.data.held()?.clone())))));
+            entries.sort_by_key(|(id, entry)| (*id, entry.index));
+            assert!(all().zip(&entries).all(|((_, found), (_, read))| found.data.bytes() == read.data.len()));
+            let expected =
+                whole.groups.iter().flat_map(|(id, it)| it.entries.iter().map(|entry| (*id, entry.clone())));
+            assert!(expected.eq(entries));
+            wal.close().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_block_that_changes_during_an_open_is_not_replayed() {
+    let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
+    block_on(&disk, &mut sim, None, async {
+        write_interleaved(&disk).await;
+        let head = Head::read(&disk, LogId(0), "log-0000").await.unwrap().unwrap();
+        let mut files = crate::log::read::read_segments(&disk, "log-0000", &head, &[0], 0).await.unwrap();
+        files[0].read_piece(&disk, "log-0000", 0).await.unwrap();
+        let zeros = pinion_io::disk::AlignedBuf::zeroed(BLOCK_BYTES);
+        disk.write(files[0].file.file, BLOCK_BYTES as u64, zeros, BLOCK_BYTES, true).await.unwrap();
+        let error = files[0].read_piece(&disk, "log-0000", 0).await.unwrap_err();
+        assert!(
+            matches!(error, OpenError::Unsteady { offset, .. } if offset == BLOCK_BYTES as u64),
+            "{error}"
+        );
+    });
+}
+
 #[test]
 fn the_padding_of_flushes_is_not_kept() {
     let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
