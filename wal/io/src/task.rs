@@ -102,7 +102,8 @@ struct Shared {
     spawned: RefCell<VecDeque<(Class, Work)>>,
     /// When the running slice has used up its time: the next `pace` after it yields.
     slice_end: Cell<u64>,
-    alone: alone::Alone,
+    alone: Rc<alone::Alone>,
+    writing_alone: Rc<alone::Alone>,
 }
 
 /// A handle that adds tasks, for parts that do not own [`Tasks`]. Clones share one queue.
@@ -119,7 +120,8 @@ impl Tasks {
             ticks,
             spawned: RefCell::default(),
             slice_end: Cell::new(0),
-            alone: alone::Alone::default(),
+            alone: Rc::default(),
+            writing_alone: Rc::default(),
         });
         let (slots, free, ready, full_slices, woken) = Default::default();
         Self { slots, free, ready, flushes: 0, full_slices, woken, shared }

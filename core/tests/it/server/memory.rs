@@ -226,6 +226,31 @@ fn short_commands_that_write_much_stay_within_the_bound() {
     assert_eq!(server.connect().ask(&["STRLEN", "{t}99"]), "4194304");
 }
 
+/// O1: each BITOP holds 40 MiB several times over, and many groups get one at the same moment.
+#[test]
+#[ignore = "long: `.ci/run long-tests` runs it"]
+fn large_writes_of_many_groups_stay_within_the_bound() {
+    let scratch = Scratch::new("large-writes");
+    let Some(cpus) = super::cpus(1) else { return };
+    let server = Server::start(&scratch, &["--cores", &cpus, "--memory", "512MiB", "--groups", "16"]);
+    let mut clients = Vec::from_iter((0..16).map(|_| server.connect()));
+    for (tag, client) in clients.iter_mut().enumerate() {
+        assert_eq!(
+            client.ask(&["SETBIT", &format!("{{{tag}}}source"), &((40 << 23) - 1).to_string(), "1"]),
+            "0"
+        );
+    }
+    std::thread::scope(|scope| {
+        for (tag, client) in clients.iter_mut().enumerate() {
+            let [target, source] = ["target", "source"].map(|name| format!("{{{tag}}}{name}"));
+            scope.spawn(move || {
+                assert_eq!(client.ask(&["BITOP", "NOT", &target, &source]), (40 << 20).to_string())
+            });
+        }
+    });
+    check_peak_of(&server, 512, "large writes");
+}
+
 /// O1: the bound holds whatever the number of groups that share the memory, for the same data, while it is written and after a start.
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]

@@ -5,6 +5,9 @@
 //! overlap, and so do their computations on other cores. At most [`Lanes`](super::Lanes) commands run at a time.
 //! Only the command at the front writes to the tree.
 //!
+//! A front command that outgrows [`APPLY_LARGE_BYTES`] runs again when no other group of the core executes such a
+//! command. Only its task holds that turn, so a group that halts or lacks room for rows blocks no other.
+//!
 //! Executing and writing out of order would save the buffering. But the memtable could then be
 //! sealed only with an empty queue, and the size of every write would have to be guessed ahead.
 
@@ -14,7 +17,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use pinion_io::planted;
-use pinion_io::task::{Class, Join};
+use pinion_io::task::{Class, Join, Turn};
 use pinion_lsm::ReadError;
 use pinion_wal::{LogIndex, Term};
 use rustc_hash::FxHashMap;
@@ -25,9 +28,10 @@ use super::reply_cache::{Admission, Entry, ReplyCache};
 use super::store::{Performed, Store};
 use crate::command::execute::Footprint;
 use crate::command::operation::Program;
-use crate::command::tx::{Interrupt, Outcome, Pool, Tx};
+use crate::command::tx::{Interrupt, Outcome, Pool, Reservation, Tx};
 use crate::limits::{
-    APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX, APPLY_TRACKED_KEYS_MAX,
+    APPLY_FETCHED_BYTES_MAX, APPLY_LARGE_BYTES, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX,
+    APPLY_TRACKED_KEYS_MAX,
 };
 use crate::{BatchError, Kind, ReadFailure, Replies, Reply, ReplyError};
 
@@ -66,6 +70,16 @@ struct Queued {
     progress: Progress,
     /// Runs that ended with a failed disk read.
     failures: u32,
+    size: Size,
+}
+
+/// What the runs of a command at the front have shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Size {
+    Untried,
+    /// It has begun a run with the limit [`APPLY_LARGE_BYTES`].
+    Limited,
+    Large,
 }
 
 enum Progress {
@@ -200,8 +214,9 @@ impl ReorderBuffer {
     ) -> Result<(), BatchError> {
         let work = item.open(data)?;
         let after = self.order(&work);
+        let mut size = Size::Untried;
         let progress = match work {
-            _ if needs_task => self.launcher.spawn(store, data, &item, usize::MAX),
+            _ if needs_task => self.launcher.spawn_front(store, data, &item, &mut size),
             // A blind write reads nothing, so it gains nothing from an early start.
             Work::Program(Program::Command(command))
                 if matches!(command.footprint(), Footprint::One { reads: false, .. }) =>
@@ -215,7 +230,15 @@ impl ReorderBuffer {
         self.metrics.queued += 1;
         self.has_changed = true;
         let data = data.clone();
-        self.steps.push_back(QueuedWork::Command(Queued { entry, data, item, after, progress, failures: 0 }));
+        self.steps.push_back(QueuedWork::Command(Queued {
+            entry,
+            data,
+            item,
+            after,
+            progress,
+            failures: 0,
+            size,
+        }));
         Ok(())
     }
 
@@ -319,16 +342,45 @@ impl Launcher {
         let reservation = self.pool.reserve(APPLY_FETCHED_BYTES_MAX);
         match Tx::run_now(&store.tree, store.context(&item.env), Some(reservation), program) {
             Ok(outcome) => Progress::Executed(outcome),
-            Err(Interrupt::NeedsTask) => self.spawn(store, data, item, APPLY_FETCHED_BYTES_MAX),
+            Err(Interrupt::NeedsTask) => {
+                self.spawn(store, (data, item), self.pool.reserve(APPLY_FETCHED_BYTES_MAX), None)
+            }
             Err(_) => Progress::Deferred,
         }
     }
 
-    /// Runs a program as a task, which gives up when the queue holds more than `limit_bytes`.
-    fn spawn(&self, store: &Store, data: &Bytes, item: &Item, limit_bytes: usize) -> Progress {
-        let tx = Tx::pinned(&store.tree, store.context(&item.env), Some(self.pool.reserve(limit_bytes)));
+    /// Runs the front command as a task. A large one may instead wait for its turn, and then reports `NoRoom`.
+    fn spawn_front(&self, store: &Store, data: &Bytes, item: &Item, size: &mut Size) -> Progress {
+        let reservation = self.pool.reserve(usize::MAX);
+        if *size != Size::Large {
+            *size = Size::Limited;
+            return self.spawn(store, (data, item), reservation.up_to(APPLY_LARGE_BYTES), None);
+        }
+        if let turn @ Some(_) = store.spawner.try_write_alone() {
+            return self.spawn(store, (data, item), reservation, turn);
+        }
+        // The command does not begin when the wait ends, because the memtables may be full by then.
+        let spawner = store.spawner.clone();
+        Progress::Running(self.start(store, move || async move {
+            spawner.end_of_large_write().await;
+            Err(Interrupt::NoRoom)
+        }))
+    }
+
+    /// Runs a program as a task, which gives up when its reservation cannot grow.
+    fn spawn(
+        &self,
+        store: &Store,
+        (data, item): (&Bytes, &Item),
+        memory: Reservation,
+        turn: Option<Turn>,
+    ) -> Progress {
+        let tx = Tx::pinned(&store.tree, store.context(&item.env), Some(memory));
         let (data, item) = (data.clone(), item.clone());
-        Progress::Running(self.start(store, move || async move { tx.run(program_of(&data, &item)).await }))
+        Progress::Running(self.start(store, move || async move {
+            let _turn = turn;
+            tx.run(program_of(&data, &item)).await
+        }))
     }
 
     /// `work` is a closure, so that the task holds its large future only once.
@@ -396,7 +448,9 @@ impl Queued {
                     let work = self.item.open(&self.data)?;
                     match store.perform(&work, store.place_of(&work, env).as_ref(), None, env, &mut answer)? {
                         Performed::Done => return Ok(true),
-                        Performed::NeedsTask => launcher.spawn(store, &self.data, &self.item, usize::MAX),
+                        Performed::NeedsTask => {
+                            launcher.spawn_front(store, &self.data, &self.item, &mut self.size)
+                        }
                     }
                 }
                 Progress::Running(task) => match task.take() {
@@ -405,6 +459,10 @@ impl Queued {
                         return Ok(false);
                     }
                     Some(Ok(outcome)) => Progress::Executed(outcome),
+                    Some(Err(Interrupt::NoRoom)) if self.size == Size::Limited => {
+                        self.size = Size::Large;
+                        Progress::Deferred
+                    }
                     Some(Err(Interrupt::NeedsTask | Interrupt::NoRoom)) => Progress::Deferred,
                     Some(Err(Interrupt::Failed(ReadFailure::Disk(_))))
                         if self.failures < APPLY_READS_AGAIN_MAX =>

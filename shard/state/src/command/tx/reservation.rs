@@ -28,7 +28,7 @@ impl Pool {
 
     /// Begins a reservation that may grow while the whole pool holds at most `limit_bytes`.
     pub fn reserve(self: &Rc<Self>, limit_bytes: usize) -> Reservation {
-        Reservation { pool: self.clone(), bytes: 0, limit_bytes }
+        Reservation { pool: self.clone(), bytes: 0, limit_bytes, own_bytes_max: usize::MAX }
     }
 }
 
@@ -37,15 +37,22 @@ pub(crate) struct Reservation {
     pool: Rc<Pool>,
     pub(super) bytes: usize,
     limit_bytes: usize,
+    own_bytes_max: usize,
 }
 
 impl Reservation {
-    /// Adds `bytes`. Returns false if the pool is now over the limit.
+    /// Also limits the bytes of this reservation alone.
+    pub const fn up_to(mut self, bytes: usize) -> Self {
+        self.own_bytes_max = bytes;
+        self
+    }
+
+    /// Adds `bytes`. Returns false if a limit is now exceeded.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
         self.pool.held_bytes.update(|held| held + bytes);
         self.pool.recent_bytes.update(|recent| recent.max(self.bytes));
-        self.pool.held_bytes() <= self.limit_bytes
+        self.pool.held_bytes() <= self.limit_bytes && self.bytes <= self.own_bytes_max
     }
 }
 
