@@ -6,7 +6,9 @@ mod sparse;
 
 use bytes::Bytes;
 pub use sketch::self_test;
-use sketch::{Corrupted, REGISTERS, SOUND_BYTES_MAX, Sketch, add_to_pieces, count_registers, merge_dense};
+use sketch::{
+    Corrupted, REGISTERS, SOUND_BYTES_MAX, Sketch, add_to_pieces, count_registers, merge_dense, raise_all,
+};
 
 use super::Sequence;
 use super::divided::divides;
@@ -128,14 +130,16 @@ async fn pfmerge(tx: &mut Tx, PfMerge { target, sources }: PfMerge<'_>) -> Done 
     let mut sketch = open(row)?.unwrap_or_else(Sketch::empty);
     let (old, mut merged) = (sketch.registers()?, vec![0; REGISTERS]);
     // Boxed, because its window of reads would make every program's future large.
-    if Box::pin(merge(tx, sources, &mut merged)).await? {
-        sketch.make_dense()?;
-    }
-    for index in (0..REGISTERS).filter(|&index| merged[index] > old[index]) {
-        if !sketch.is_dense() {
-            tx.pace().await?;
+    if Box::pin(merge(tx, sources, &mut merged)).await? || sketch.is_dense() {
+        raise_all(&mut merged, &old);
+        sketch.set_dense(&merged);
+    } else {
+        for index in (0..REGISTERS).filter(|&index| merged[index] > old[index]) {
+            if !sketch.is_dense() {
+                tx.pace().await?;
+            }
+            sketch.raise(index, merged[index])?;
         }
-        sketch.raise(index, merged[index])?;
     }
     commit(tx, target, row, sketch)?;
     tx.reply(Part::Ok)
@@ -145,7 +149,7 @@ async fn pfcount(tx: &mut Tx, PfCount { keys }: PfCount<'_>) -> Done {
     let (1, Some(key)) = (keys.count(), keys.iter().next()) else {
         let mut registers = vec![0; REGISTERS];
         Box::pin(merge(tx, keys, &mut registers)).await?;
-        return tx.reply(count_registers(registers));
+        return tx.reply(count_registers(&registers));
     };
     let found = tx.find(key, NEED).await?;
     let row = found.live()?;

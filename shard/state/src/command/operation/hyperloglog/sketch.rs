@@ -24,6 +24,8 @@ pub(super) const HEADER_BYTES: usize = 16;
 /// No longer value is a sound sketch: a run has at least 1 register and at most 2 bytes.
 pub(super) const SOUND_BYTES_MAX: usize = HEADER_BYTES + 2 * REGISTERS;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS / 4 * 3;
+/// Registers that are processed together. Their number fits into a byte.
+const BLOCK_REGISTERS: usize = 128;
 const MAGIC: &[u8] = b"HYLL";
 const FORM_AT: usize = 4;
 const DENSE: u8 = 0;
@@ -61,6 +63,23 @@ fn unpack([a, b, c]: [u8; 3]) -> [u8; 4] {
 fn pack(registers: [u8; 4]) -> [u8; 3] {
     let [a, b, c, _] = registers.iter().rfold(0, |bits, &value| bits << 6 | u32::from(value)).to_le_bytes();
     [a, b, c]
+}
+
+/// Like [`unpack`] for 8 registers. Each step moves the upper half of every field into the next lane.
+#[inline]
+const fn unpack_eight([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
+    let bits = u64::from_le_bytes([a, b, c, 0, d, e, f, 0]);
+    let bits = bits & 0x0000_0fff_0000_0fff | bits << 4 & 0x0fff_0000_0fff_0000;
+    (bits & 0x003f_003f_003f_003f | bits << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
+}
+
+#[inline]
+const fn pack_eight(registers: [u8; 8]) -> [u8; 6] {
+    let bits = u64::from_le_bytes(registers);
+    let bits = bits & 0x003f_003f_003f_003f | bits >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
+    let [a, b, c, _, d, e, f, _] =
+        (bits & 0x0000_0fff_0000_0fff | bits >> 4 & 0x00ff_f000_00ff_f000).to_le_bytes();
+    [a, b, c, d, e, f]
 }
 
 /// The register of an element, and the value that it gives that register.
@@ -158,12 +177,21 @@ impl<'a> Sketch<'a> {
 
     pub fn make_dense(&mut self) -> Result<(), Corrupted> {
         if !self.is_dense() {
-            let mut bytes = self.0[..HEADER_BYTES].to_vec();
-            bytes[FORM_AT] = DENSE;
-            bytes.extend(self.registers()?.as_chunks().0.iter().flat_map(|&group| pack(group)));
-            self.0 = bytes.into();
+            self.set_dense(&self.registers()?);
         }
         Ok(())
+    }
+
+    /// Replaces all registers, and stores them in the dense form.
+    pub fn set_dense(&mut self, registers: &[u8]) {
+        let mut bytes = vec![0; DENSE_BYTES];
+        let (header, groups) = bytes.split_at_mut(HEADER_BYTES);
+        header.copy_from_slice(&self.0[..HEADER_BYTES]);
+        header[FORM_AT] = DENSE;
+        for (group, &registers) in groups.as_chunks_mut().0.iter_mut().zip(registers.as_chunks().0) {
+            *group = pack_eight(registers);
+        }
+        self.0 = bytes.into();
     }
 
     /// All registers, one byte each.
@@ -192,7 +220,7 @@ impl<'a> Sketch<'a> {
             return Ok(cached);
         }
         if self.is_dense() {
-            return Ok(count_registers(self.groups().iter().flat_map(|&group| unpack(group))));
+            return self.registers().map(|registers| count_registers(&registers));
         }
         let mut histogram: Histogram = [0; _];
         sparse::for_each_run(&self.0, |run, value| histogram[usize::from(value)] += run.len() as u32)?;
@@ -202,19 +230,33 @@ impl<'a> Sketch<'a> {
 
 /// Raises each of `registers` to the value that it has in the bytes of a dense sketch.
 pub(super) fn merge_dense(sketch: &[u8], registers: &mut [u8]) {
-    let groups = sketch[HEADER_BYTES..].as_chunks().0;
-    for (registers, &group) in registers.as_chunks_mut::<4>().0.iter_mut().zip(groups) {
-        registers
-            .iter_mut()
-            .zip(unpack(group))
-            .for_each(|(register, value)| *register = value.max(*register));
+    // Blocks, because the maximum of single groups does not compile to vector instructions.
+    let blocks = sketch[HEADER_BYTES..].as_chunks::<{ BLOCK_REGISTERS / 4 * 3 }>().0;
+    for (registers, block) in registers.as_chunks_mut::<BLOCK_REGISTERS>().0.iter_mut().zip(blocks) {
+        let values: [_; BLOCK_REGISTERS / 8] =
+            std::array::from_fn(|at| unpack_eight(block.as_chunks().0[at]));
+        raise_all(registers, values.as_flattened());
     }
 }
 
+/// Raises each register to the value at its index.
+#[inline]
+pub(super) fn raise_all(registers: &mut [u8], values: &[u8]) {
+    registers.iter_mut().zip(values).for_each(|(register, &value)| *register = value.max(*register));
+}
+
 /// Estimates the number of distinct elements from the values of all registers.
-pub(super) fn count_registers(registers: impl IntoIterator<Item = u8>) -> i64 {
+pub(super) fn count_registers(registers: &[u8]) -> i64 {
+    // Most registers share a few values. Counting one value in a block takes a few vector instructions.
     let mut histogram: Histogram = [0; _];
-    registers.into_iter().for_each(|value| histogram[usize::from(value)] += 1);
+    for block in registers.as_chunks::<BLOCK_REGISTERS>().0 {
+        let (mut value, mut left) = (block.iter().copied().fold(u8::MAX, u8::min), BLOCK_REGISTERS);
+        while left > 0 {
+            let count: u8 = block.iter().map(|&register| u8::from(register == value)).sum();
+            histogram[usize::from(value)] += u32::from(count);
+            (value, left) = (value + 1, left - usize::from(count));
+        }
+    }
     estimate(&histogram)
 }
 
@@ -295,7 +337,7 @@ mod tests {
             }
             let mut sketch = Sketch::open(&bytes).unwrap();
             let mut model = sketch.registers().ok();
-            assert_eq!(sketch.count().ok(), model.clone().map(count_registers));
+            assert_eq!(sketch.count().ok(), model.as_deref().map(count_registers));
             outcomes[usize::from(model.is_some())] += 1;
             for _ in 0..40 {
                 let (index, value) = (rng.usize(..8) * rng.usize(..REGISTERS / 8), rng.u8(1..34));
@@ -311,7 +353,21 @@ mod tests {
     }
 
     #[test]
+    fn whole_sketches_agree_with_single_registers() {
+        let mut rng = fastrand::Rng::with_seed(pinion_testkit::seeds::seed(2));
+        for values in [0..64, 0..3, 9..20] {
+            let registers = Vec::from_iter((0..REGISTERS).map(|_| rng.u8(values.clone())));
+            let (mut sketch, mut histogram) = (Sketch::empty(), [0; 64]);
+            sketch.set_dense(&registers);
+            assert!(sketch.groups().iter().flat_map(|&group| unpack(group)).eq(registers.iter().copied()));
+            assert_eq!(sketch.registers().unwrap(), registers);
+            registers.iter().for_each(|&value| histogram[usize::from(value)] += 1);
+            assert_eq!(count_registers(&registers), estimate(&histogram));
+        }
+    }
+
+    #[test]
     fn saturated_registers_give_the_largest_count() {
-        assert_eq!([51, 63].map(|value| count_registers([value; REGISTERS])), [i64::MAX; 2]);
+        assert_eq!([51, 63].map(|value| count_registers(&[value; REGISTERS])), [i64::MAX; 2]);
     }
 }
