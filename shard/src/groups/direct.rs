@@ -120,7 +120,17 @@ impl Groups {
         )
     }
 
-    /// Starts such a task. A later turn replies to `to`.
+    /// The length of a key's value, if it is whole in one row in memory. A missing key has the length 0.
+    #[must_use]
+    pub fn value_bytes(&self, key: &DirectKey<'_>) -> Option<usize> {
+        let apply = &self.members[key.at].group.machine.apply;
+        let bytes = |row: Option<Row<'_>>| {
+            row.map_or(Some(0), |row| row.generation.is_none().then_some(row.value.len()))
+        };
+        apply.with_row(&key.prefetch, apply.published(), key.times_ms[0], bytes).ok()?
+    }
+
+    /// Starts the task of a [direct read](Groups::read_direct). A later turn replies to `to`.
     pub fn finish_later(&self, keys: &[DirectKey<'_>], task: PendingRead, to: ReplyTo) {
         self.members[keys[0].at].group.machine.await_disk(task, to, ReplyError::Corrupt);
     }

@@ -10,7 +10,7 @@
 //! | commands ([`COMMANDS_MAX`]) and reply bytes ([`REPLY_BYTES_MAX`]) | all later commands |
 //! | bytes of long replies, made or awaited ([`LONG_REPLY_BYTES_MAX`]) | commands with long replies |
 //! | bytes that RESTORE unpacks, charged like reply bytes | all later commands |
-//! | BITCOUNT and BITPOS ([`SCANS_MAX`]) | later commands, and requests of sibling cores |
+//! | BITCOUNT and BITPOS ([`SCANS_MAX`]), except direct reads of short values | later commands, and requests of sibling cores |
 //! | reply bytes for sibling cores ([`REPLY_BYTES_MAX`]) | later requests of all siblings |
 //!
 //! The size of a reply is known only after the read. So the core executes its own reads every

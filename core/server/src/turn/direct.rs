@@ -27,6 +27,8 @@ use crate::connection::router::Output;
 
 /// A window ends early once its replies have this many bytes.
 const WINDOW_REPLY_BYTES: usize = 2 * LONG_BYTES;
+/// BITCOUNT and BITPOS of a value up to this size count like other reads.
+const SHORT_SCAN_BYTES_MAX: usize = 4 << 10;
 /// A larger MGET or EXISTS is queued, which lets other clients run in between.
 pub(super) const KEYS_MAX: usize = 1_024;
 const REPLY_BYTES_MAX: usize = 128 << 10;
@@ -274,7 +276,9 @@ fn answer<'a>(
         return Some(Stop::Queue);
     }
     groups.count_direct(read.as_ref(), keys);
-    (read.as_ref().is_some_and(is_scan) || output.made_bytes() >= WINDOW_REPLY_BYTES).then_some(Stop::Enough)
+    let is_long_scan = read.as_ref().is_some_and(is_scan)
+        && groups.value_bytes(&keys[0]).is_none_or(|bytes| bytes > SHORT_SCAN_BYTES_MAX);
+    (is_long_scan || output.made_bytes() >= WINDOW_REPLY_BYTES).then_some(Stop::Enough)
 }
 
 /// Answers MGET or EXISTS, whose keys may be in several groups.

@@ -102,9 +102,12 @@ fn a_turn_carries_out_few_scans_of_bits() {
     let mut node =
         super::node::fresh(&NodeOptions { world: at_once(), ..NodeOptions::small(6, 1, seed(86)) });
     let clients: Vec<_> = (0..6).map(|core| node.connect(core)).collect();
+    node.send(clients[0], &words(&format!("SET k {}", "@".repeat(5_000))));
+    assert!(node.run_until(MILLIS, |node| node.received(clients[0]) == b"+OK\r\n"));
+    node.take_received(clients[0]);
     let pipeline = [words("BITCOUNT k"), words("BITPOS k 0")].concat().repeat(200);
     clients.iter().for_each(|&client| node.send(client, &pipeline));
-    let (expected, mut before, mut most) = (":0\r\n".repeat(400), 0, 0);
+    let (expected, mut before, mut most) = (":5000\r\n:0\r\n".repeat(200), 0, 0);
     assert!(node.run_until(MILLIS, |node| {
         let reads = node.machines().flat_map(|core| core.owner().loads()).map(|range| range.load.reads).sum();
         most = u64::max(most, reads - std::mem::replace(&mut before, reads));
@@ -112,6 +115,18 @@ fn a_turn_carries_out_few_scans_of_bits() {
     }));
     // Two portions of its own; for siblings to the end of a window of reads.
     assert!((1..=3 * SCANS_MAX as u64 + 16).contains(&most), "{most} in one turn");
+}
+
+#[test]
+fn scans_of_short_values_count_like_other_reads() {
+    let mut host = plain_node(seed(87), 1, 4, at_once(), |_| {});
+    let client = host.connect(0);
+    host.send(client, &words("SET k @"));
+    assert!(host.run_until(MILLIS, |host| host.received(client) == b"+OK\r\n"));
+    host.send(client, &[words("BITCOUNT k"), words("BITPOS k 1")].concat().repeat(100));
+    let expected = format!("+OK\r\n{}", ":1\r\n".repeat(200));
+    let (commands, _) = most_of_a_turn(&mut host, 0, |host| host.received(client) == expected.as_bytes());
+    assert!(commands > 100, "{commands} in one turn");
 }
 
 /// O5: who asks for little does not wait for what others have asked for, here or on a sibling; and those come to their turn, too.
