@@ -5,8 +5,8 @@
 //! overlap, and so do their computations on other cores. At most [`Lanes`](super::Lanes) commands run at a time.
 //! Only the command at the front writes to the tree.
 //!
-//! A front command that outgrows [`APPLY_LARGE_BYTES`] runs again when no other group of the core executes such a
-//! command. Only its task holds that turn, so a group that halts or lacks room for rows blocks no other.
+//! A front command that holds much memory needs the core's turn for large writes. If another group has that, the command
+//! waits and runs again. Only a task holds the turn, so a group that halts or lacks room for rows blocks no other.
 //!
 //! Executing and writing out of order would save the buffering. But the memtable could then be
 //! sealed only with an empty queue, and the size of every write would have to be guessed ahead.
@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use pinion_io::planted;
-use pinion_io::task::{Class, Join, Turn};
+use pinion_io::task::{Class, Join};
 use pinion_lsm::ReadError;
 use pinion_wal::{LogIndex, Term};
 use rustc_hash::FxHashMap;
@@ -30,8 +30,7 @@ use crate::command::execute::Footprint;
 use crate::command::operation::Program;
 use crate::command::tx::{Interrupt, Outcome, Pool, Reservation, Tx};
 use crate::limits::{
-    APPLY_FETCHED_BYTES_MAX, APPLY_LARGE_BYTES, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX,
-    APPLY_TRACKED_KEYS_MAX,
+    APPLY_FETCHED_BYTES_MAX, APPLY_READS_AGAIN_MAX, APPLY_ROW_BYTES, APPLY_STEPS_MAX, APPLY_TRACKED_KEYS_MAX,
 };
 use crate::{BatchError, Kind, ReadFailure, Replies, Reply, ReplyError};
 
@@ -77,8 +76,8 @@ struct Queued {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Size {
     Untried,
-    /// It has begun a run with the limit [`APPLY_LARGE_BYTES`].
-    Limited,
+    Tried,
+    /// It has needed the turn for large writes while that was taken.
     Large,
 }
 
@@ -343,7 +342,7 @@ impl Launcher {
         match Tx::run_now(&store.tree, store.context(&item.env), Some(reservation), program) {
             Ok(outcome) => Progress::Executed(outcome),
             Err(Interrupt::NeedsTask) => {
-                self.spawn(store, (data, item), self.pool.reserve(APPLY_FETCHED_BYTES_MAX), None)
+                self.spawn(store, data, item, self.pool.reserve(APPLY_FETCHED_BYTES_MAX))
             }
             Err(_) => Progress::Deferred,
         }
@@ -351,13 +350,15 @@ impl Launcher {
 
     /// Runs the front command as a task. A large one may instead wait for its turn, and then reports `NoRoom`.
     fn spawn_front(&self, store: &Store, data: &Bytes, item: &Item, size: &mut Size) -> Progress {
-        let reservation = self.pool.reserve(usize::MAX);
-        if *size != Size::Large {
-            *size = Size::Limited;
-            return self.spawn(store, (data, item), reservation.up_to(APPLY_LARGE_BYTES), None);
-        }
-        if let turn @ Some(_) = store.spawner.try_write_alone() {
-            return self.spawn(store, (data, item), reservation, turn);
+        let turn = if *size == Size::Large { store.spawner.try_write_alone() } else { None };
+        if *size != Size::Large || turn.is_some() {
+            *size = Size::Tried;
+            return self.spawn(
+                store,
+                data,
+                item,
+                self.pool.reserve(usize::MAX).taking_turns(&store.spawner, turn),
+            );
         }
         // The command does not begin when the wait ends, because the memtables may be full by then.
         let spawner = store.spawner.clone();
@@ -368,19 +369,10 @@ impl Launcher {
     }
 
     /// Runs a program as a task, which gives up when its reservation cannot grow.
-    fn spawn(
-        &self,
-        store: &Store,
-        (data, item): (&Bytes, &Item),
-        memory: Reservation,
-        turn: Option<Turn>,
-    ) -> Progress {
-        let tx = Tx::pinned(&store.tree, store.context(&item.env), Some(memory));
+    fn spawn(&self, store: &Store, data: &Bytes, item: &Item, reservation: Reservation) -> Progress {
+        let tx = Tx::pinned(&store.tree, store.context(&item.env), Some(reservation));
         let (data, item) = (data.clone(), item.clone());
-        Progress::Running(self.start(store, move || async move {
-            let _turn = turn;
-            tx.run(program_of(&data, &item)).await
-        }))
+        Progress::Running(self.start(store, move || async move { tx.run(program_of(&data, &item)).await }))
     }
 
     /// `work` is a closure, so that the task holds its large future only once.
@@ -459,7 +451,7 @@ impl Queued {
                         return Ok(false);
                     }
                     Some(Ok(outcome)) => Progress::Executed(outcome),
-                    Some(Err(Interrupt::NoRoom)) if self.size == Size::Limited => {
+                    Some(Err(Interrupt::NoRoom)) if self.size == Size::Tried => {
                         self.size = Size::Large;
                         Progress::Deferred
                     }

@@ -357,7 +357,8 @@ impl Tx {
         Ok(())
     }
 
-    fn into_outcome(self) -> Outcome {
+    fn into_outcome(mut self) -> Outcome {
+        self.reservation.iter_mut().for_each(Reservation::end_turn);
         let databases = self.has_swapped.then(|| self.context.databases.clone());
         let Self { overlay: writes, reply, removed, events, update, reservation, .. } = self;
         Outcome { writes, reply, removed, events, update, databases, _reservation: reservation }

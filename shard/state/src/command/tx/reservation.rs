@@ -3,6 +3,10 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use pinion_io::task::{Spawner, Turn};
+
+use crate::limits::APPLY_LARGE_BYTES;
+
 /// The bytes that a set of transactions holds.
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
@@ -28,7 +32,7 @@ impl Pool {
 
     /// Begins a reservation that may grow while the whole pool holds at most `limit_bytes`.
     pub fn reserve(self: &Rc<Self>, limit_bytes: usize) -> Reservation {
-        Reservation { pool: self.clone(), bytes: 0, limit_bytes, own_bytes_max: usize::MAX }
+        Reservation { pool: self.clone(), bytes: 0, limit_bytes, large: None }
     }
 }
 
@@ -37,22 +41,34 @@ pub(crate) struct Reservation {
     pool: Rc<Pool>,
     pub(super) bytes: usize,
     limit_bytes: usize,
-    own_bytes_max: usize,
+    /// Set if it needs the core's turn for large writes to grow beyond [`APPLY_LARGE_BYTES`].
+    large: Option<(Spawner, Option<Turn>)>,
 }
 
 impl Reservation {
-    /// Also limits the bytes of this reservation alone.
-    pub const fn up_to(mut self, bytes: usize) -> Self {
-        self.own_bytes_max = bytes;
+    /// Lets it grow beyond [`APPLY_LARGE_BYTES`] only with the core's turn for large writes. It takes a free turn itself.
+    pub fn taking_turns(mut self, spawner: &Spawner, turn: Option<Turn>) -> Self {
+        self.large = Some((spawner.clone(), turn));
         self
     }
 
-    /// Adds `bytes`. Returns false if a limit is now exceeded.
+    /// Gives up that turn, because its transaction has ended.
+    pub(super) fn end_turn(&mut self) {
+        self.large = None;
+    }
+
+    /// Adds `bytes`. Returns false if the pool is now over the limit, or if the turn that it needs is taken.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
         self.pool.held_bytes.update(|held| held + bytes);
         self.pool.recent_bytes.update(|recent| recent.max(self.bytes));
-        self.pool.held_bytes() <= self.limit_bytes && self.bytes <= self.own_bytes_max
+        if self.bytes > APPLY_LARGE_BYTES
+            && let Some((spawner, turn @ None)) = &mut self.large
+        {
+            *turn = spawner.try_write_alone();
+            return turn.is_some();
+        }
+        self.pool.held_bytes() <= self.limit_bytes
     }
 }
 
