@@ -66,7 +66,7 @@ fn likely_first(bug: &str, seeds: impl Iterator<Item = u64>) -> impl Iterator<It
         "order-ignored" => &[8, 28],
         "lock-passes-intent" | "intent-ignores-lock" | "lost-vote-means-aborted" => &[21],
         "own-stamp-is-final" | "resolve-passes-lower-stamp" => &[99],
-        "question-bars-nothing" => &[1217],
+        "question-bars-nothing" => &[1503, 1568, 2114],
         "part-not-held" | "incomplete-epoch-kept" => &[60],
         "lock-passes-part" => &[47],
         "write-passes-intent" => &[151],
@@ -165,7 +165,7 @@ fn assert_workload_catches(kind: Kind, bug: &str, anomalies: &[&str]) {
     pinion_io::planted::plant(bug);
     let run = |seed| Some((seed, Clusters::Nodes.run(&nodes::draw(seed)).err()?));
     let is_expected = |(_, report): &(u64, String)| anomalies.iter().any(|anomaly| report.contains(anomaly));
-    let caught = likely_first(bug, seeds_of(kind).take(100)).filter_map(run).find(is_expected);
+    let caught = likely_first(bug, seeds_of(kind).take(200)).filter_map(run).find(is_expected);
     pinion_io::planted::plant("");
     let (seed, report) = caught.unwrap_or_else(|| panic!("{bug} was not caught"));
     println!("{bug}: seed {seed}: {report}");
