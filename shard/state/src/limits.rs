@@ -81,9 +81,9 @@ pub(crate) const OFFLOAD_STEP_BYTES: usize = 8 << 10;
 /// The commands of a group collect inputs for other cores while they hold fewer bytes of them.
 pub(crate) const OFFLOAD_HELD_BYTES_MAX: usize = 16 << 20;
 /// The commands in flight of a group may hold this many bytes of rows and replies. They may also
-/// span this many bytes of log entries. The oldest command always runs, whatever it holds.
+/// span this many bytes of log entries. The oldest command is exempt from this limit.
 pub const APPLY_FETCHED_BYTES_MAX: usize = 16 << 20;
-/// A core executes only one logged command at a time that holds more bytes than this.
+/// The oldest command of a group needs the core's turn for large writes to hold more bytes than this.
 pub const APPLY_LARGE_BYTES: usize = 8 << 20;
 /// The assumed size of a row before any was read.
 pub const APPLY_ROW_BYTES: usize = VALUE_BYTES_MAX;
