@@ -138,7 +138,7 @@ fn start(cores: usize, groups: usize, wal: pinion_wal::Options) -> Node {
     options.world = World { network_micros_max: 0, receive_bytes_max: 1 << 30, ..World::default() };
     options.shard.wal = wal;
     options.rows = pinion_lsm::Options::default();
-    options.cache_bytes = 64 << 20;
+    (options.cache_bytes, options.clean_bytes) = (64 << 20, [1 << 30; 3]);
     let disk = SimDisk::new(1, Faults { micros_min: 1, micros_max: 1, ..Faults::default() });
     let mut node = Node::start(disk, &options).map_err(|failed| failed.1).expect("an empty disk opens");
     assert!(node.run_until(10_000, |node| node.serves()), "the node does not serve");

@@ -1,4 +1,4 @@
-//! Point reads and writes of a million keys in one tree, from memtables and from cached tables.
+//! Point reads and writes of a million keys in one tree, from the pool and from cached tables.
 //!
 //! `taskset -c 1 cargo run --release -p pinion-lsm --example points`
 
@@ -139,9 +139,9 @@ fn main() {
         tree.put(&key, Tree::hash(&key), Timestamp(1), Cell::Inline(&VALUE));
     }
     report("put of new keys", KEYS, start);
-    println!("{:44} {:7} MiB", "memtable", tree.memtable_bytes() >> 20);
+    println!("{:44} {:7} MiB", "dirty rows", tree.dirty_bytes() >> 20);
     let numbers: Vec<u64> = (0..READS).map(|_| rng.u64(..KEYS)).collect();
-    reads(&tree, &numbers, "get from the memtable");
+    reads(&tree, &numbers, "get from the pool");
     puts(&tree, &numbers, 2, 1);
     puts(&tree, &numbers, READS + 3, 16);
 

@@ -1,4 +1,4 @@
-//! The block cache of a core. It holds data blocks, table metas, blob values and single rows under
+//! The block cache of a core. It holds data blocks, table metas and blob values under
 //! one byte budget. A *meta* is the index and filter of one partition of a table.
 //!
 //! The replacement policy is S3-FIFO (Yang, Zhang, Qiu, Yue, Rashmi: "FIFO queues are all you need
@@ -20,9 +20,6 @@
 //! While the cache makes room for another tree, entries above the ceiling get no further round in
 //! the main queue, however hot they are.
 //!
-//! In a full cache, the [row cache](crate::row_cache) gets as much memory as its hits justify, but
-//! none that floors and metas need. Otherwise it also borrows the [unused memory](lending).
-//!
 //! A hit needs no lookup, because each item is attached to its user ([`Held`]): a block to its
 //! meta, a meta to its partition, and a value to its blob file. The cache does the accounting and
 //! evicts.
@@ -33,7 +30,6 @@
 //! - An item is held exactly as long as the cache has an entry for it.
 
 mod ghosts;
-mod lending;
 
 use std::cell::{Cell as StdCell, Ref, RefCell};
 use std::collections::VecDeque;
@@ -44,7 +40,6 @@ use rustc_hash::FxHashMap;
 use crate::blob::{BlobFile, Value};
 use crate::format::Origin;
 use crate::ids::TreeId;
-use crate::row_cache::{Balance, RowCache};
 use crate::semaphore::ByteSemaphore;
 use crate::slab::{PIECE_BYTES_MIN, Slab, prefetch};
 use crate::table::block::Block;
@@ -132,23 +127,16 @@ const GHOSTS_PART: usize = 2;
 const FLOORS_PART: usize = 4;
 /// The ceiling of a tree, in percent of the budget.
 const CEILING_PERCENT: usize = 75;
-/// This part of the budget is left to blocks that may be pushed out, whatever rows earn.
-const BLOCKS_PART: usize = 16;
-/// Rows and blocks are balanced whenever this part of the budget was read from the disk …
-const BALANCE_PART: usize = 16 * BLOCKS_PART;
-/// … and after so many bytes at the latest: the pages that rows have earned meanwhile are added at once.
-const BALANCE_BYTES_MAX: usize = 1 << 20;
 
 /// Blocks of tables that went away that are looked at in a turn.
 const FORGOTTEN_AT_ONCE: usize = 500;
 
-/// The memory of a core's rows: the slab of memtables and blocks, and the cache. Clones share it.
+/// The memory of a core's rows: the slab of the pools and the blocks, and the cache. Clones share it.
 #[derive(Clone)]
 pub struct Cache {
     slab: Slab,
     inner: Rc<RefCell<Inner>>,
     reads: ByteSemaphore,
-    rows: Rc<RowCache>,
 }
 
 /// Figures of a cache.
@@ -160,8 +148,6 @@ pub struct CacheMetrics {
     pub used_bytes: usize,
     /// Those of them that indexes and filters of tables take.
     pub meta_bytes: usize,
-    /// Those that single rows take.
-    pub row_bytes: usize,
     /// Blocks and metas held.
     pub entries: usize,
     /// Blocks that were inserted after a read from the disk.
@@ -183,8 +169,6 @@ struct Inner {
     meta_used: usize,
     /// Bytes used by blocks that have no place yet.
     reserved: usize,
-    /// Bytes of the row cache that it has only because no block needs them.
-    lent: usize,
     entries: Vec<Option<Entry>>,
     free: Vec<u32>,
     small: VecDeque<Ticket>,
@@ -203,9 +187,6 @@ struct Inner {
     fetched_bytes: u64,
     /// Tree, meta and name of a block that is being read, until there is room for it.
     awaited: Option<(TreeId, Weak<Meta>, u64)>,
-    /// Bytes that were read since rows and blocks were balanced, and how many entries had found no lasting room then.
-    read_bytes: usize,
-    unplaced_before: u64,
 }
 
 /// Bytes held of a tree, and those of them that are metas.
@@ -269,17 +250,14 @@ impl Cache {
     pub fn new(bytes: usize) -> Self {
         let inner = Inner { budget: bytes, ..Inner::default() };
         let reads = ByteSemaphore::new(read_bytes_max(bytes));
-        Self { slab: Slab::new(), inner: Rc::new(RefCell::new(inner)), reads, rows: Rc::default() }
+        Self { slab: Slab::new(), inner: Rc::new(RefCell::new(inner)), reads }
     }
 
     /// Changes the budget, so that bytes can be leased between cores; what no longer fits is pushed out.
     pub fn resize(&self, bytes: usize) {
         let mut inner = self.inner.borrow_mut();
-        let before = std::mem::replace(&mut inner.budget, bytes);
-        self.lend_or_reclaim(&mut inner);
-        self.fit_rows(&mut inner, 0);
+        inner.budget = bytes;
         inner.make_room(0, None);
-        self.slab.change_kept_bytes(before, bytes);
         drop(inner);
         self.reads.set_bytes_max(read_bytes_max(bytes));
     }
@@ -311,7 +289,6 @@ impl Cache {
             of_tree.waste.note_unused();
             inner.ghosts.remember(name, inner.live / GHOSTS_PART);
             inner.bypassed += 1;
-            self.balance(inner, USUAL_BYTES);
         }
         bypasses
     }
@@ -326,7 +303,6 @@ impl Cache {
 
     /// Makes room for the block that was awaited last while the disk works, so that its reader need not wait for that too: 0.6 us.
     pub(crate) fn make_room_ahead(&self) {
-        self.rows.leave_room();
         let mut inner = self.inner.borrow_mut();
         let Some((tree, meta, name)) = inner.awaited.take() else { return };
         let Some(meta) = meta.upgrade() else { return };
@@ -337,56 +313,21 @@ impl Cache {
         inner.ghosts.prefetch(name);
     }
 
-    /// The row cache.
+    /// See [`CacheMetrics::spared_by_tib`].
     #[inline]
-    pub(crate) fn rows(&self) -> &RowCache {
-        &self.rows
+    #[must_use]
+    pub fn spared_by_tib(&self) -> u64 {
+        self.inner.borrow().spared_by_tib
     }
 
-    /// Notes that so many bytes were read, and now and then moves memory between blocks and rows, if it is short.
-    fn balance(&self, inner: &mut Inner, bytes: usize) {
-        inner.read_bytes += bytes;
-        if inner.read_bytes < (inner.budget / BALANCE_PART).min(BALANCE_BYTES_MAX) {
-            return;
-        }
-        let wanted = self.rows.wanted_bytes(Balance {
-            budget_bytes: inner.budget,
-            block_bytes: inner.used - inner.meta_used - inner.reserved - self.rows.bytes(),
-            read_bytes: std::mem::take(&mut inner.read_bytes),
-        });
-        let unplaced = inner.evicted + inner.bypassed;
-        if std::mem::replace(&mut inner.unplaced_before, unplaced) != unplaced {
-            self.resize_rows(inner, wanted, 0);
-        }
+    /// The bytes held, and those of them that metas take on the heap.
+    #[inline]
+    pub(crate) fn held_bytes(&self) -> (usize, usize) {
+        let inner = self.inner.borrow();
+        (inner.used, inner.meta_used)
     }
 
-    /// Has rows give way, if they must, to `coming` bytes that stay.
-    fn fit_rows(&self, inner: &mut Inner, coming: usize) {
-        if inner.used + coming > inner.budget {
-            self.resize_rows(inner, self.rows.bytes(), coming);
-        }
-    }
-
-    /// Gives rows `wanted` bytes, or as many as are left beside what must stay and `coming` bytes more of it.
-    fn resize_rows(&self, inner: &mut Inner, wanted: usize, coming: usize) {
-        let before = self.rows.bytes();
-        if before == 0 && wanted == 0 {
-            return;
-        }
-        let floor = inner.floor();
-        let stays: usize =
-            inner.of_trees.values().map(|of| of.bytes.get().min(floor).max(of.meta_bytes.get())).sum();
-        let for_blocks = (inner.budget / BLOCKS_PART).max(inner.reserved + inner.budget / BLOCKS_PART / 2);
-        let left = inner.budget.saturating_sub(stays + coming + for_blocks);
-        let more = wanted.min(left).saturating_sub(before);
-        if more > 0 {
-            inner.make_room(more, None);
-        }
-        self.rows.resize(wanted.min(left).min(before + inner.budget.saturating_sub(inner.used)), &self.slab);
-        inner.used = inner.used - before + self.rows.bytes();
-    }
-
-    /// The slab that memtables and blocks share.
+    /// The slab that the pools and the blocks share.
     #[must_use]
     pub const fn slab(&self) -> &Slab {
         &self.slab
@@ -400,7 +341,6 @@ impl Cache {
             budget_bytes: inner.budget,
             used_bytes: inner.used,
             meta_bytes: inner.meta_used,
-            row_bytes: self.rows.bytes(),
             entries: inner.live,
             inserted: inner.inserted,
             evicted: inner.evicted,
@@ -417,7 +357,6 @@ impl Cache {
         let bytes = meta.memory_bytes() + ENTRY_BYTES;
         let item = Item::Meta(Rc::downgrade(partition));
         let mut inner = self.inner.borrow_mut();
-        self.fit_rows(&mut inner, bytes);
         if let Some(entry) = inner.insert(
             item,
             partition.tree,
@@ -427,7 +366,6 @@ impl Cache {
         ) {
             partition.meta.put(meta.clone(), std::ptr::null(), entry, USES_MAX);
         }
-        self.slab.set_heap_bytes(inner.meta_used);
         meta
     }
 
@@ -451,7 +389,6 @@ impl Cache {
         let name = name_of_block(partition, number);
         let mut inner = self.inner.borrow_mut();
         inner.awaited = None;
-        self.balance(&mut inner, bytes);
         match inner.insert(item, partition.tree, name, bytes, hot) {
             Some(entry) => meta.blocks[number].put(block.clone(), block.bytes_at(), entry, 0),
             None => meta.cached_blocks.set(meta.cached_blocks.get() - 1),
@@ -471,11 +408,7 @@ impl Cache {
     pub(crate) fn reserve(&self, bytes: usize) -> Option<Reserved> {
         let bytes = bytes + ENTRY_BYTES;
         let mut inner = self.inner.borrow_mut();
-        // Beside rows it is half of what is left to blocks.
-        let earned_row_bytes = self.rows.bytes().saturating_sub(inner.lent);
-        let part =
-            if earned_row_bytes > inner.budget / RESERVED_PART { 2 * BLOCKS_PART } else { RESERVED_PART };
-        if inner.reserved + bytes > inner.budget / part {
+        if inner.reserved + bytes > inner.budget / RESERVED_PART {
             return None;
         }
         inner.make_room(bytes, None);
@@ -494,7 +427,6 @@ impl Cache {
         if bytes > inner.budget / VALUE_PART || file.cached.borrow().contains_key(&offset) {
             return;
         }
-        self.balance(&mut inner, bytes);
         let item = Item::Value(Rc::downgrade(file), offset);
         if let Some(entry) = inner.insert(item, file.tree, name_of(file.info.origin, offset), bytes, false) {
             let held = Held::default();
@@ -515,7 +447,6 @@ impl Cache {
         let Some(meta) = partition.meta.item.take() else { return };
         let mut inner = self.inner.borrow_mut();
         inner.remove(partition.meta.entry.get());
-        self.slab.set_heap_bytes(inner.meta_used);
         if meta.cached_blocks.get() > 0 {
             inner.leaving.push_back(meta);
         }

@@ -68,7 +68,7 @@ impl<'a> From<Cell<'a>> for Stored<'a> {
     }
 }
 
-/// How a cell is stored: in memtables and in blocks of tables.
+/// How a cell is stored: in the pool and in blocks of tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum CellTag {
@@ -95,6 +95,7 @@ impl<'a> Cell<'a> {
     }
 
     /// The bytes; empty for a tombstone.
+    #[inline]
     #[must_use]
     pub const fn bytes(self) -> &'a [u8] {
         match self {

@@ -16,5 +16,5 @@ mod shape;
 pub(crate) use cuts::Cuts;
 pub(crate) use merge::Merge;
 pub(crate) use pick::{Pick, pick};
-pub(crate) use rules::{DropBelow, DropRules};
+pub(crate) use rules::{DropBelow, DropRules, Judge};
 pub(crate) use shape::{Flushed, Shape, Span, TableShape, stack};

@@ -18,9 +18,9 @@ use crate::error::{OpenError, Poison};
 use crate::flush_point::FlushPoint;
 use crate::format::{FileNumber, number_of_name, tree_dir, tree_of_dir};
 use crate::ids::TreeId;
-use crate::memtable::Memtable;
-use crate::metrics::{Findings, ScrubMetrics, TreeMetrics};
-use crate::options::Options;
+use crate::metrics::{Findings, PoolMetrics, ScrubMetrics, TreeMetrics};
+use crate::options::{Options, PoolShares};
+use crate::pool::Budget;
 use crate::scrub::Scrubber;
 use crate::semaphore::{ByteSemaphore, Timer};
 use crate::table::Damage;
@@ -42,8 +42,10 @@ pub(crate) const COMPACTION_SHARES_OF_ONE: usize = 8;
 
 /// Bytes of large values that compactions of a core hold at a time. One alone may be larger.
 const MOVING_BYTES_MAX: usize = 4 << 20;
-/// The same for the longest rows of the memtables that a core flushes at a time.
+/// The same for the longest rows of the epochs that a core flushes at a time.
 const FLUSHING_BYTES_MAX: usize = 16 << 20;
+/// The slab may waste this many bytes between its pieces before they count against the pool.
+const WASTED_BYTES_MIN: usize = 4 << 20;
 
 /// The trees of a core, their disk, cache and budgets. Clones share it; it stays on its thread.
 #[derive(Clone)]
@@ -59,10 +61,16 @@ pub(crate) struct EngineShared {
     pub spawner: Spawner,
     pub cache: Cache,
     pub options: Options,
-    /// Bytes of all memtables that wait for their flush.
-    memtable_bytes: Rc<StdCell<usize>>,
-    /// Bytes of all memtables above which trees have no room.
-    pub memtable_bytes_max: StdCell<usize>,
+    /// The memory of the rows.
+    pub budget: Rc<Budget>,
+    /// See [`Options::pool_bytes`].
+    pool_bytes: StdCell<usize>,
+    /// See [`Engine::load_trees`].
+    pub loaded_bytes_max: StdCell<usize>,
+    /// The bytes of the cached metas when the pool was last [divided](Engine::divide_pool).
+    divided_at: StdCell<Option<usize>>,
+    /// The dirty bytes above which trees have no room.
+    pub dirty_bytes_max: StdCell<usize>,
     /// Lets in so many compactions of this core at a time.
     pub compactions: ByteSemaphore,
     /// Held by each tree whose compactions are behind, and by the engine.
@@ -102,7 +110,11 @@ impl Engine {
     #[must_use]
     pub fn new(disk: Disk, spawner: Spawner, cache: Cache, options: Options) -> Self {
         options.check();
-        cache.slab().set_kept_bytes(options.memtable_bytes_max + cache.metrics().budget_bytes);
+        let cache_bytes = cache.metrics().budget_bytes;
+        cache.slab().set_kept_bytes(options.pool_bytes.max(options.dirty_bytes_max + cache_bytes));
+        // Until the first tick, the rows leave all of the cache's budget free.
+        let budget =
+            Rc::new(Budget::new(cache.slab().clone(), options.pool_bytes.saturating_sub(cache_bytes)));
         let scrubber = Scrubber::default();
         scrubber.set_rate(options.scrub_bytes_per_second);
         let shared = EngineShared {
@@ -111,8 +123,11 @@ impl Engine {
             disk,
             spawner,
             cache,
-            memtable_bytes: Rc::default(),
-            memtable_bytes_max: StdCell::new(options.memtable_bytes_max),
+            budget,
+            pool_bytes: StdCell::new(options.pool_bytes),
+            loaded_bytes_max: StdCell::new(0),
+            divided_at: StdCell::default(),
+            dirty_bytes_max: StdCell::new(options.dirty_bytes_max),
             tokens: Tokens::new(options.disk_bytes_per_second),
             options,
             compactions: ByteSemaphore::new(COMPACTION_SHARES_MAX),
@@ -231,12 +246,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Tells the time, by which background work is paced, gives back memory of tables that went away, some at a time, and makes
-    /// room in the cache for what is being read. Call it every turn.
+    /// Tells the time, by which background work is paced, gives back memory of tables that went away, some at a time, evicts
+    /// rows, and makes room in the cache for what is being read. Call it every turn.
     pub fn tick(&self, now: Mono) {
         self.shared.timer.tick(now);
         self.shared.cache.forget_some();
-        self.shared.cache.follow_free_memory();
+        self.shared.clean_pools();
         self.shared.cache.make_room_ahead();
         self.shared.follow_tokens(IoClass::Read, self.shared.cache.fetched_bytes());
         self.shared.scrub(now);
@@ -296,7 +311,8 @@ impl Engine {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let shared = &self.shared;
-        let forgets = shared.cache.has_forgotten().then(|| shared.timer.now());
+        let forgets =
+            (shared.cache.has_forgotten() || shared.budget.needs_cleaning()).then(|| shared.timer.now());
         let deadlines = [forgets, shared.timer.next_deadline(), shared.scrubber.next_deadline()];
         deadlines.into_iter().flatten().min()
     }
@@ -372,13 +388,43 @@ impl Engine {
         &self.shared.cache
     }
 
-    /// Bytes of all memtables. Those that only readers still hold do not count.
+    /// The estimated time to replay the writes that no table has yet.
+    #[inline]
     #[must_use]
-    pub fn memtable_bytes(&self) -> usize {
-        self.shared.memtable_bytes()
+    pub fn replay_nanos(&self) -> u64 {
+        self.shared.budget.replay_nanos()
     }
 
-    /// How much more of the time flushes or compactions need than they get: by the last quarter of the budget of memtables, the
+    /// The memory of the pool that cached blocks and clean rows use.
+    #[must_use]
+    pub fn cached_bytes(&self) -> usize {
+        let usage = self.shared.budget.usage();
+        self.shared.cache.held_bytes().0 + usage.bytes.saturating_sub(usage.dirty_bytes)
+    }
+
+    /// Figures of the rows in memory.
+    #[inline]
+    #[must_use]
+    pub fn pool_metrics(&self) -> PoolMetrics {
+        let (budget, usage) = (&self.shared.budget, self.shared.budget.usage());
+        PoolMetrics {
+            budget_bytes: self.shared.pool_bytes.get(),
+            resident_bytes: usage.bytes,
+            dirty_bytes: usage.dirty_bytes,
+            clean_bytes: usage.clean_bytes,
+            evicted: budget.evicted(),
+            replay_nanos: budget.replay_nanos(),
+        }
+    }
+
+    /// The bytes of all rows and versions that no table has yet.
+    #[inline]
+    #[must_use]
+    pub fn dirty_bytes(&self) -> usize {
+        self.shared.dirty_bytes()
+    }
+
+    /// How much more of the time flushes or compactions need than they get: by the last quarter of the budget for dirty rows, the
     /// deepest level 0, and that of a compaction that it does for another engine.
     #[must_use]
     pub fn backlog(&self) -> Backlog {
@@ -391,17 +437,41 @@ impl Engine {
         self.shared.paused()
     }
 
-    /// The budget of all memtables together, in bytes.
+    /// The budget for dirty rows, in bytes.
     #[must_use]
-    pub fn memtable_bytes_max(&self) -> usize {
-        self.shared.memtable_bytes_max.get()
+    pub fn dirty_bytes_max(&self) -> usize {
+        self.shared.dirty_bytes_max.get()
     }
 
-    /// Changes the budget of all memtables together, so that bytes can be leased between cores. What lies above a smaller
-    /// one stays until it is flushed.
-    pub fn set_memtable_bytes_max(&self, bytes: usize) {
-        let before = self.shared.memtable_bytes_max.replace(bytes);
-        self.shared.cache.slab().change_kept_bytes(before, bytes);
+    /// Changes the budget for dirty rows. What lies above a smaller one stays until it is flushed.
+    pub fn set_dirty_bytes_max(&self, bytes: usize) {
+        self.shared.dirty_bytes_max.set(bytes);
+    }
+
+    /// Changes [`Options::pool_bytes`].
+    pub fn set_pool_bytes(&self, bytes: usize) {
+        self.shared.set_pool_bytes(bytes);
+    }
+
+    /// The same. From now on, the limits of the cache and of the dirty rows are their [shares](PoolShares) of the pool.
+    pub fn divide_pool(&self, bytes: usize) {
+        self.shared.set_pool_bytes(bytes);
+        self.shared.divide_pool(self.shared.cache.held_bytes().1);
+    }
+
+    /// From now on, the trees load all their rows in the background if those take at most about `bytes_max` together.
+    /// That happens once after a tree was opened, and once after each excision. Such a tree then reads no table.
+    pub fn load_trees(&self, bytes_max: usize) {
+        self.shared.loaded_bytes_max.set(bytes_max);
+        self.shared.each_open(TreeShared::start_jobs);
+    }
+
+    /// The smallest pool in which nothing would have to be evicted, and no write would be slowed.
+    #[inline]
+    #[must_use]
+    pub fn wanted_pool_bytes(&self) -> usize {
+        let (usage, (cache_bytes, _)) = (self.shared.budget.usage(), self.shared.cache.held_bytes());
+        PoolShares::pool_for(usage.bytes, usage.dirty_bytes, cache_bytes)
     }
 
     /// Has the kernel give memory for rows now, up to `bytes` and to what may be kept: on their first use huge pages are
@@ -434,25 +504,54 @@ impl EngineShared {
         self.member.borrow().clone()
     }
 
-    pub fn memtable_bytes(&self) -> usize {
-        self.memtable_bytes.get()
+    #[inline]
+    pub fn dirty_bytes(&self) -> usize {
+        self.budget.usage().dirty_bytes
+    }
+
+    fn set_pool_bytes(&self, bytes: usize) {
+        self.pool_bytes.set(bytes);
+        self.cache.slab().set_kept_bytes(bytes);
+        self.follow_limit();
+    }
+
+    #[cold]
+    fn divide_pool(&self, meta_bytes: usize) {
+        let shares = PoolShares::of(self.pool_bytes.get(), meta_bytes);
+        self.divided_at.set(Some(meta_bytes));
+        self.cache.resize(shares.cache_bytes);
+        self.dirty_bytes_max.set(shares.dirty_bytes);
+    }
+
+    /// Gives the rows the memory of the pool that the cache does not use.
+    #[inline]
+    fn follow_limit(&self) {
+        let (cache_bytes, meta_bytes) = self.cache.held_bytes();
+        if self.divided_at.get().is_some_and(|bytes| bytes.abs_diff(meta_bytes) > self.pool_bytes.get() / 32)
+        {
+            self.divide_pool(meta_bytes);
+        }
+        let wasted_bytes = self.cache.slab().follow_heap(meta_bytes + self.budget.usage().heap_bytes);
+        let other_bytes = cache_bytes + wasted_bytes.saturating_sub(WASTED_BYTES_MIN);
+        self.budget.set_limit(self.pool_bytes.get().saturating_sub(other_bytes));
+    }
+
+    #[inline]
+    fn clean_pools(&self) {
+        self.follow_limit();
+        self.budget.clean();
     }
 
     /// See [`Engine::backlog`].
     pub fn backlog(&self) -> Backlog {
-        let (borrowed, max) = (self.member().borrowed.borrow().clone(), self.memtable_bytes_max.get());
+        let (borrowed, max) = (self.member().borrowed.borrow().clone(), self.dirty_bytes_max.get());
         let of_others = borrowed.map_or(Backlog::NONE, |loan| loan.job.progress.backlog(&self.options));
-        Backlog::of(self.memtable_bytes(), max / 4 * 3, max).max(self.backlogs.largest()).max(of_others)
+        Backlog::of(self.dirty_bytes(), max / 4 * 3, max).max(self.backlogs.largest()).max(of_others)
     }
 
     /// Trees whose compactions are behind.
     pub fn trees_behind(&self) -> usize {
         Arc::strong_count(&self.behind) - 1
-    }
-
-    /// An empty memtable, which counts for the budget.
-    pub fn new_memtable(&self) -> Rc<Memtable> {
-        Rc::new(Memtable::new(self.cache.slab(), &self.memtable_bytes))
     }
 
     /// See [`Engine::paused`].

@@ -1,4 +1,4 @@
-//! The hash of keys, for the memtable's index, the filters and the tags of blocks. Stored in tables: it never changes.
+//! The hash of keys, for the pool's index, the filters and the tags of blocks. Stored in tables: it never changes.
 
 /// The hash of a key: XXH3 with 64 bits and seed 0.
 #[inline]

@@ -1,4 +1,4 @@
-//! The LSM storage engine: trees of versioned rows on disk, and their block cache. A *row* is one
+//! The LSM storage engine: trees of versioned rows on disk, their pool in memory, and their block cache. A *row* is one
 //! version of a key with its value.
 //!
 //! Read first: [`Engine`] (what the trees of a core share), [`Tree`] (the rows of one group) and
@@ -15,15 +15,15 @@
 //!
 //! | invariant | where |
 //! |---|---|
-//! | versions of a key are put in timestamp order, so a newer memtable or table holds newer versions | [`Tree::put`] |
-//! | a memtable holds exactly the entries between two flush points; one edit installs its tables and its flush point | `tree::jobs` |
+//! | versions of a key are put in timestamp order, so the pool or a newer table holds newer versions | [`Tree::put`] |
+//! | an epoch holds exactly the writes between two flush points; one edit installs its tables and its flush point | `tree::jobs` |
 //! | a file and its name are complete and durable before an edit names it | `tree::output` |
-//! | a reader pins a set of memtables and tables; a file is removed only when nothing holds it | `version` |
+//! | a reader pins a set of tables; a file is removed only when nothing holds it | `version` |
 //! | no byte is used before its checksum, bound to file and offset, is verified | `table::envelope` |
 //! | a checkpoint exists completely or not at all, and shares no name with its tree | `tree::checkpoint` |
 //! | an excision applies to new reads at once, and to a replay once its flush point is durable | `tree::excise` |
 //! | an ingested file is complete and verified before an edit names it | `tree::ingest` |
-//! | a cached row is the newest version of its key in the tables | `tree::cached` |
+//! | a resident row is the newest version of its key; only rows that tables have are evicted | `pool`, `tree::loading` |
 //! | only the applied safe point and the owner's declarations of dead data drop versions | `compact::rules` |
 //!
 //! The bytes are described in `FORMAT.md`.
@@ -110,8 +110,8 @@
 //! [`Tree::set_drop_below`] or [`Tree::excise`]. After an engine is poisoned, the next open finds
 //! every row up to the last durable flush point.
 //!
-//! Memory has two budgets: [`Options::memtable_bytes_max`] for rows that are not in tables, and the
-//! budget of the [`Cache`]. In addition, a flush holds a few rows, and a compaction holds one row
+//! Rows and cached blocks share [`Options::pool_bytes`]. [`Options::dirty_bytes_max`] limits the rows that are not in
+//! tables, and the [`Cache`] has its own limit. In addition, a flush holds a few rows, and a compaction holds one row
 //! of each table that it merges.
 
 mod backlog;
@@ -128,11 +128,10 @@ mod format;
 mod hash;
 mod ids;
 mod manifest;
-mod memtable;
 mod metrics;
 mod options;
+mod pool;
 mod regions;
-mod row_cache;
 mod scrub;
 mod semaphore;
 mod slab;
@@ -154,8 +153,9 @@ pub use error::{CheckpointError, Corruption, Flaw, OpenError, Poison, ReadError}
 pub use flush_point::FlushPoint;
 pub use hash::hash_of;
 pub use ids::{Timestamp, TreeId};
-pub use metrics::{Lookups, ReadMetrics, ScrubMetrics, TreeMetrics, Work};
-pub use options::Options;
+pub use metrics::{Lookups, PoolMetrics, ReadMetrics, ScrubMetrics, TreeMetrics, Work};
+pub use options::{Options, PoolShares};
+pub use pool::Resident;
 pub use slab::{Piece, Slab};
 pub use table::Damage;
 pub use table::envelope::Compression;
@@ -164,4 +164,6 @@ pub use tokens::{IoClass, SNAPSHOT_WAIT_MILLIS_MAX, TokenUse};
 pub use tree::Snapshot;
 pub use tree::checkpoint::remove_all;
 pub use tree::copy;
-pub use tree::{Cursor, FlushState, Get, Hint, Ingestion, KeyRange, Probe, Row, Sizes, Tree, View};
+pub use tree::{
+    Cursor, FlushState, Get, Hint, Ingestion, KeyRange, Probe, ResidentElements, Row, Sizes, Tree, View,
+};

@@ -13,9 +13,9 @@ use crate::table::Damage;
 /// Figures of a tree, read at one moment. Counts start at the open.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TreeMetrics {
-    /// Bytes of the active and of sealed memtables.
-    pub memtable_bytes: usize,
-    /// Sealed memtables that are not flushed.
+    /// Bytes of the rows and versions that no table has yet.
+    pub dirty_bytes: usize,
+    /// Sealed epochs that are not flushed.
     pub sealed: usize,
     /// See [`Tree::is_idle`](crate::Tree::is_idle).
     pub is_idle: bool,
@@ -49,7 +49,7 @@ pub struct TreeMetrics {
 /// What background work was done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
-    /// Memtables flushed.
+    /// Epochs flushed.
     pub flushes: u64,
     /// Bytes of tables and blob files written by flushes.
     pub flush_bytes: u64,
@@ -89,9 +89,11 @@ pub struct Lookups {
 /// What reads asked of tables. Counts start at the open; scrubbing and compactions do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadMetrics {
-    /// Point reads that memtables did not answer.
+    /// Point reads that dirty rows answered.
+    pub dirty_hits: u64,
+    /// The other point reads.
     pub points: u64,
-    /// Those of them that the row cache answered.
+    /// Those of them that the pool answered.
     pub row_hits: u64,
     /// Filters that were asked for a key.
     pub filter: Lookups,
@@ -101,6 +103,23 @@ pub struct ReadMetrics {
     pub data: Lookups,
     /// Values of blob files.
     pub values: Lookups,
+}
+
+/// Figures of the rows that an engine has in memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PoolMetrics {
+    /// The memory for rows and cached blocks together.
+    pub budget_bytes: usize,
+    /// The memory of the rows, with their indexes, their displaced versions and the unused room between them.
+    pub resident_bytes: usize,
+    /// The part that no table has yet.
+    pub dirty_bytes: usize,
+    /// The rows that may be evicted.
+    pub clean_bytes: usize,
+    /// Rows that were evicted for lack of memory.
+    pub evicted: u64,
+    /// The estimated time to replay the writes that no table has yet.
+    pub replay_nanos: u64,
 }
 
 /// How scrubbing fares. Counts start with the engine.
@@ -135,15 +154,14 @@ pub(crate) enum Cached {
     Index,
     Data,
     Value,
-    Row,
 }
 
 /// What the tables of a tree tell of their reads.
 pub(crate) struct Reads {
     findings: Rc<Findings>,
     points: StdCell<u64>,
-    hits: [StdCell<u64>; 5],
-    misses: [StdCell<u64>; 5],
+    hits: [StdCell<u64>; 4],
+    misses: [StdCell<u64>; 4],
 }
 
 #[inline]
@@ -183,14 +201,23 @@ impl Reads {
         }
     }
 
-    pub fn metrics(&self) -> ReadMetrics {
+    /// The figures, with the hits of the pool.
+    pub fn metrics(&self, [dirty_hits, row_hits]: [u64; 2]) -> ReadMetrics {
         let of = |part: Cached| Lookups {
             hits: self.hits[part as usize].get(),
             misses: self.misses[part as usize].get(),
         };
         let [filter, index, data, values] =
             [Cached::Filter, Cached::Index, Cached::Data, Cached::Value].map(of);
-        ReadMetrics { points: self.points.get(), row_hits: of(Cached::Row).hits, filter, index, data, values }
+        ReadMetrics {
+            dirty_hits,
+            points: self.points.get() + row_hits,
+            row_hits,
+            filter,
+            index,
+            data,
+            values,
+        }
     }
 }
 

@@ -6,11 +6,14 @@ use crate::table::envelope::Compression;
 /// written stays as it is.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// A memtable that holds at least this many bytes should be sealed; it takes up to 2 MiB more. At most `memtable_bytes_max`.
-    pub memtable_bytes_seal: usize,
-    /// All memtables of an engine together, sealed ones included: beyond, [`Tree::room`](crate::Tree::room) says no. In the last
+    /// The memory for the rows and the cached blocks of an engine. Clean rows are evicted to stay within it. With 0, rows
+    /// leave the memory after their flush.
+    pub pool_bytes: usize,
+    /// A tree that has made this many bytes dirty since its last seal should be sealed. At most `dirty_bytes_max`.
+    pub dirty_bytes_seal: usize,
+    /// The dirty bytes of an engine, sealed ones included, beyond which [`Tree::room`](crate::Tree::room) says no. In the last
     /// quarter writes are [slowed down](crate::Tree::is_slowed).
-    pub memtable_bytes_max: usize,
+    pub dirty_bytes_max: usize,
     /// A data block ends before it exceeds this many raw bytes, unless one row alone does. At most 64 KiB.
     pub block_bytes: usize,
     /// A partition of a table, which has a filter and an index of its own, ends with the key that follows so many blocks, at least 1, or
@@ -58,8 +61,9 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            memtable_bytes_seal: 256 << 20,
-            memtable_bytes_max: 1 << 30,
+            pool_bytes: 0,
+            dirty_bytes_seal: 256 << 20,
+            dirty_bytes_max: 1 << 30,
             block_bytes: 4096,
             partition_blocks: 256,
             table_bytes: 32 << 20,
@@ -90,7 +94,32 @@ impl Options {
         assert!(self.level0_tables_compact > 0 && self.level0_tables_compact <= self.level0_tables_max);
         assert!(self.level_growth > 1 && self.partition_blocks > 0);
         assert!((1..=64).contains(&self.filter_bits) && (1..=64).contains(&self.filter_bits_last));
-        assert!(self.memtable_bytes_seal <= self.memtable_bytes_max);
+        assert!(self.dirty_bytes_seal <= self.dirty_bytes_max);
         assert!(self.blob_bytes_min > 0 && self.blob_garbage_percent_max <= 100);
+    }
+}
+
+/// The limits of the cache and of the dirty rows within a pool. Clean rows take whatever these two leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PoolShares {
+    /// A quarter, because a hot row takes less memory than its block. It grows with the indexes and filters of the tables.
+    pub cache_bytes: usize,
+    /// Three quarters of the rest.
+    pub dirty_bytes: usize,
+}
+
+impl PoolShares {
+    /// The shares of a pool whose cache holds `meta_bytes` of indexes and filters.
+    #[must_use]
+    pub fn of(pool_bytes: usize, meta_bytes: usize) -> Self {
+        let eighth = pool_bytes / 8;
+        let cache_bytes = (meta_bytes + eighth).clamp(2 * eighth, 5 * eighth);
+        Self { cache_bytes, dirty_bytes: (pool_bytes - cache_bytes) / 4 * 3 }
+    }
+
+    /// A pool that holds these bytes with some headroom, and whose dirty rows take less than half of their share.
+    #[inline]
+    pub(crate) fn pool_for(row_bytes: usize, dirty_bytes: usize, cache_bytes: usize) -> usize {
+        ((row_bytes + cache_bytes) / 8 * 9).max(4 * dirty_bytes).max(4 * cache_bytes)
     }
 }

@@ -1,8 +1,8 @@
 //! Memory in pieces of powers of two, carved from regions on huge pages.
 //!
-//! One slab per core serves the arenas of all its memtables and the blocks of its cache. Pieces are buddies: neighbours
-//! merge when both are free, and a region whose pieces are all free goes back to the kernel, unless the slab maps no more than what its owner lets it keep: the next memtable takes the memory of
-//! the last one, and the kernel need not zero it anew.
+//! One slab per core serves the arenas of all its pools and the blocks of its cache. Pieces are buddies: neighbours
+//! merge when both are free, and a region whose pieces are all free goes back to the kernel, unless the slab maps no more than what its owner lets it keep: new rows take the memory of
+//! evicted ones, and the kernel need not zero it anew.
 //!
 //! | invariant | who keeps it |
 //! |---|---|
@@ -114,17 +114,15 @@ impl Slab {
         inner.give_back();
     }
 
-    /// As [`Slab::set_kept_bytes`], when one of the budgets changes.
-    pub(crate) fn change_kept_bytes(&self, from: usize, to: usize) {
-        let kept = self.inner.borrow().kept_bytes;
-        self.set_kept_bytes(kept.saturating_sub(from) + to);
-    }
-
-    /// Keeps less free memory, because its owner spends so much of the same budgets on the heap.
-    pub(crate) fn set_heap_bytes(&self, bytes: usize) {
+    /// Keeps less free memory, because its owner spends so much of the same budgets on the heap. Returns the free bytes
+    /// of the regions that are partly in use.
+    #[inline]
+    pub(crate) fn follow_heap(&self, bytes: usize) -> usize {
         let mut inner = self.inner.borrow_mut();
-        inner.heap_bytes = bytes;
-        inner.give_back();
+        if std::mem::replace(&mut inner.heap_bytes, bytes) < bytes {
+            inner.give_back();
+        }
+        inner.mapped_bytes - inner.used_bytes - inner.free[TOP].len() * REGION_BYTES
     }
 
     /// Maps memory until `bytes` are mapped, as far as they may be kept, and has the kernel find and zero it now: its first

@@ -35,7 +35,7 @@ pub enum IoClass {
     Log,
     /// What readers do not find in the cache.
     Read,
-    /// Memtables that are written.
+    /// Dirty rows that are written.
     Flush,
     /// Tables and values that compactions read and write.
     Compaction,

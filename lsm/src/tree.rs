@@ -1,18 +1,21 @@
-//! An LSM tree: the memtables and tables that hold the versioned rows of one group.
+//! An LSM tree: the pool and the tables that hold the versioned rows of one group.
 
 mod author;
 mod blobs;
-mod cached;
 pub mod checkpoint;
 mod compaction;
 pub mod copy;
 mod cursor;
+mod elements;
 mod excise;
 mod ingest;
 mod jobs;
+mod layers;
 mod lending;
+mod loading;
 mod open;
 mod output;
+mod prefetch;
 mod rekey;
 mod size;
 mod snapshot;
@@ -29,14 +32,17 @@ use std::sync::atomic::Ordering;
 
 use author::Progress;
 use bytes::Bytes;
-use cached::Asked;
 pub use cursor::{Cursor, KeyRange, Row};
+pub use elements::ResidentElements;
 use excise::Excision;
 pub use ingest::Ingestion;
+use layers::{Layers, Sealed};
+use loading::Asked;
 pub(crate) use open::Opening;
 use pinion_io::collect::CollectTree as _;
 use pinion_io::disk::DiskError;
 use pinion_wal::LogIndex;
+pub use prefetch::Hint;
 pub use size::Sizes;
 pub use snapshot::Snapshot;
 pub(crate) use subcompaction::Job;
@@ -53,14 +59,16 @@ use crate::flush_point::FlushPoint;
 use crate::hash::hash_of;
 use crate::ids::{Timestamp, TreeId};
 use crate::manifest::{Manifest, State};
-use crate::memtable::Memtable;
 use crate::metrics::{Reads, Spell, TreeMetrics, Work};
 use crate::options::Options;
-use crate::row_cache::{self, Owner};
+use crate::pool::Pool;
 use crate::semaphore::Semaphore;
-use crate::table::{BlockPlace, Damage, Table};
+use crate::table::{Damage, Table};
 use crate::tokens::IoClass;
-use crate::version::{TablePlace, Version};
+use crate::version::Version;
+
+/// A tree with this many dirty bytes in its active epoch is sealed, because its pool can address only 32 GiB.
+const ACTIVE_BYTES_MAX: usize = 4 << 30;
 
 /// The versioned rows of one group, with one writer. Clones share it; it stays on its thread.
 ///
@@ -74,10 +82,8 @@ pub struct Tree {
 pub(crate) struct TreeShared {
     id: TreeId,
     engine: Rc<EngineShared>,
-    memtables: RefCell<Memtables>,
+    layers: RefCell<Layers>,
     version: RefCell<Rc<Version>>,
-    /// Its name in the row cache.
-    owner: StdCell<Owner>,
     flushed: RefCell<FlushPoint>,
     safe_point: StdCell<Timestamp>,
     /// Timestamps that stay readable below the safe point.
@@ -120,23 +126,6 @@ pub(crate) struct TreeShared {
     trouble: RefCell<Option<DiskError>>,
 }
 
-#[derive(Clone)]
-struct Memtables {
-    active: Rc<Memtable>,
-    /// Newest first.
-    sealed: VecDeque<Sealed>,
-}
-
-/// A memtable that waits for its flush.
-#[derive(Clone)]
-struct Sealed {
-    memtable: Rc<Memtable>,
-    flush_point: FlushPoint,
-    /// The keys excised at the flush point. Their rows in this memtable and in all older data are
-    /// deleted.
-    excised: Option<Rc<Excision>>,
-}
-
 /// What a point read found without the disk.
 #[derive(Debug)]
 pub enum Get<R> {
@@ -148,7 +137,7 @@ pub enum Get<R> {
     OnDisk(Probe),
 }
 
-/// What becomes of the sealed memtables of a tree.
+/// What becomes of the sealed epochs of a tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FlushState {
     /// There are none.
@@ -161,27 +150,6 @@ pub enum FlushState {
     Over,
 }
 
-/// How far [`Tree::prefetch_next`] has come with a key.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Hint(NextLookup);
-
-/// What is asked for next.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum NextLookup {
-    #[default]
-    Active,
-    Sealed,
-    /// The slots of a page of the row cache.
-    Page,
-    CachedRow,
-    Filter,
-    /// A block of one of the tables that may hold the key.
-    Block(TablePlace, BlockPlace),
-    /// A row of it.
-    Row(TablePlace, BlockPlace),
-    Done,
-}
-
 /// A point read that needs the disk, pinned to the tables that the tree had when it began.
 #[derive(Debug)]
 pub struct Probe {
@@ -191,7 +159,7 @@ pub struct Probe {
     version: Rc<Version>,
     /// What hides keys of the version, newest first.
     excised: Box<[Rc<Excision>]>,
-    miss: cached::Miss,
+    miss: loading::Miss,
 }
 
 impl Probe {
@@ -220,13 +188,13 @@ impl Tree {
             Opening::Behind(first) => open::open(&engine, id, first, &reads).await?,
             Opening::Superseding => open::supersede(&engine, id).await?,
         };
-        let active = engine.new_memtable();
+        let stored_at = opened.version.tables().next().map(|_| opened.version.at_max());
+        let active = Pool::new(&engine.budget, stored_at);
         let shared = TreeShared {
             id,
             progress: Arc::new(Progress::new(id, opened.state.next_number, &engine)),
-            owner: StdCell::new(engine.cache.rows().new_owner()),
             engine,
-            memtables: RefCell::new(Memtables { active, sealed: VecDeque::new() }),
+            layers: RefCell::new(Layers { active, sealed: VecDeque::new() }),
             version: RefCell::new(Rc::new(opened.version)),
             flushed: RefCell::new(opened.state.flush_point.clone()),
             safe_point: StdCell::new(Timestamp::ZERO),
@@ -269,136 +237,32 @@ impl Tree {
         hash_of(key)
     }
 
-    /// Adds a version to the active memtable. `hash` is [`Tree::hash`] of the key. Never fails: ask [`Tree::room`]
-    /// before admitting work.
+    /// Adds a version to the pool. `hash` is [`Tree::hash`] of the key, or anything for an [element](ResidentElements).
+    /// Never fails: ask [`Tree::room`] before admitting work.
     ///
     /// # Panics
-    /// When the key has a version above `at` in the active memtable, when the value has 256 MiB or more, when the memtable was not
-    /// sealed for so long that it has 32 GiB, or within a callback of [`Tree::get`].
+    /// When a version above `at` was put since the last seal, when the key has 1 MiB or the value 256 MiB, when the tree has
+    /// 16 GiB of dirty rows, or within a callback of a read.
     #[inline]
     pub fn put(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
-        debug_assert_eq!(hash, hash_of(key));
-        self.shared.memtables.borrow().active.put(key, hash, at, cell);
+        self.write(key, hash, at, cell, false);
     }
 
-    /// Like [`Tree::put`], but the previous version may vanish. Existing views and cursors still see it, and so do reads
-    /// of the state at a [`Tree::keep_versions`]. No other read may use a timestamp below `at` afterwards.
+    /// Like [`Tree::put`]. If it `may_overwrite`, the previous version may vanish. Existing views and cursors still see it,
+    /// and so do reads of the state at a [`Tree::keep_versions`]. No other read may use a timestamp below `at` afterwards.
     #[inline]
-    pub fn overwrite(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
-        debug_assert_eq!(hash, hash_of(key));
-        let active = &self.shared.memtables.borrow().active;
-        let has_no_reader = Rc::strong_count(active) == 1;
-        active.write(key, hash, at, cell, has_no_reader);
+    pub fn write(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>, may_overwrite: bool) {
+        debug_assert!(crate::pool::is_element(key) || hash == hash_of(key));
+        self.shared.layers.borrow().active.put(key, hash, at, cell, may_overwrite);
     }
 
-    /// Protects all versions so far from [`Tree::overwrite`].
+    /// Protects all versions so far from being [overwritten](Tree::write).
+    #[inline]
     pub fn keep_versions(&self) {
-        self.shared.memtables.borrow().active.freeze();
+        self.shared.layers.borrow().active.keep_versions();
     }
 
-    /// Asks for the memory that [`Tree::prefetch_entry`] will look at: the first step for a batch of keys.
-    #[inline]
-    pub fn prefetch_slot(&self, hash: u64) {
-        self.shared.memtables.borrow().active.prefetch_slot(hash);
-    }
-
-    /// Asks for the memory that [`Tree::get`] will look at: the second step, after the first of the whole batch.
-    #[inline]
-    pub fn prefetch_entry(&self, hash: u64) {
-        let _known = self.shared.memtables.borrow().active.prefetch_entry(hash);
-    }
-
-    /// Asks for the memory that [`Tree::put`] will look at: the second step of a batch of writes.
-    #[inline]
-    pub fn prefetch_put(&self, key: &[u8], hash: u64) {
-        self.shared.memtables.borrow().active.prefetch_put(key, hash);
-    }
-
-    /// Asks for what [`Tree::get`] will look at next: the entry of a memtable, else a cached row, else filter, place, block and row of a
-    /// table, one a call. Answers whether there is more to ask for; call it for a whole batch before the next round, after
-    /// [`Tree::prefetch_slot`]. Should the tree change between two rounds, a hint is of no use, and does no harm.
-    #[inline]
-    pub fn prefetch_next(&self, key: &[u8], hash: u64, hint: &mut Hint) -> bool {
-        if matches!(hint.0, NextLookup::Active) && self.shared.memtables.borrow().active.prefetch_entry(hash)
-        {
-            hint.0 = NextLookup::Done;
-            return false;
-        }
-        self.prefetch_older(key, hash, hint)
-    }
-
-    #[inline(never)]
-    fn prefetch_older(&self, key: &[u8], hash: u64, hint: &mut Hint) -> bool {
-        hint.0 = match hint.0 {
-            NextLookup::Active => self.prefetch_sealed_slots(key, hash),
-            NextLookup::Sealed => self.prefetch_sealed(key, hash),
-            NextLookup::Page => {
-                self.shared.rows().prefetch_slots(hash);
-                NextLookup::CachedRow
-            }
-            NextLookup::CachedRow if self.shared.rows().prefetch_row(hash) => NextLookup::Done,
-            NextLookup::CachedRow => self.prefetch_filters(key, hash),
-            NextLookup::Filter => {
-                let version = self.shared.version.borrow();
-                let mut places = version.places(key).filter_map(|place| {
-                    Some(NextLookup::Block(place, version.table_at(place)?.prefetch_place(key, hash)?))
-                });
-                places.next().unwrap_or(NextLookup::Done)
-            }
-            NextLookup::Block(place, block) => {
-                if let Some(table) = self.shared.version.borrow().table_at(place) {
-                    table.prefetch_block(block);
-                }
-                NextLookup::Row(place, block)
-            }
-            NextLookup::Row(place, block) => {
-                if let Some(table) = self.shared.version.borrow().table_at(place) {
-                    table.prefetch_row(block, hash);
-                }
-                NextLookup::Done
-            }
-            NextLookup::Done => NextLookup::Done,
-        };
-        !matches!(hint.0, NextLookup::Done)
-    }
-
-    #[inline]
-    fn prefetch_sealed_slots(&self, key: &[u8], hash: u64) -> NextLookup {
-        let memtables = self.shared.memtables.borrow();
-
-        if memtables.sealed.is_empty() {
-            return self.prefetch_flushed(key, hash);
-        }
-        memtables.sealed.iter().for_each(|sealed| sealed.memtable.prefetch_slot(hash));
-        NextLookup::Sealed
-    }
-
-    fn prefetch_sealed(&self, key: &[u8], hash: u64) -> NextLookup {
-        let memtables = self.shared.memtables.borrow();
-        if memtables.sealed.iter().any(|sealed| sealed.memtable.prefetch_entry(hash)) {
-            return NextLookup::Done;
-        }
-        self.prefetch_flushed(key, hash)
-    }
-
-    #[inline]
-    fn prefetch_flushed(&self, key: &[u8], hash: u64) -> NextLookup {
-        if self.shared.rows().prefetch_place(hash) {
-            NextLookup::Page
-        } else {
-            self.prefetch_filters(key, hash)
-        }
-    }
-
-    #[inline]
-    fn prefetch_filters(&self, key: &[u8], hash: u64) -> NextLookup {
-        let version = self.shared.version.borrow();
-        version.candidates(key, Timestamp::MAX).for_each(|table| table.prefetch_filter(key, hash));
-        NextLookup::Filter
-    }
-
-    /// Gives `with` the newest version at or before `at`, if memory holds the answer. Allocates nothing unless the
-    /// disk is needed. `with` must not write to the tree.
+    /// Gives `with` the newest version at or before `at`, if memory holds the answer. `with` must not write to a tree.
     #[inline]
     pub fn get<R>(
         &self,
@@ -410,17 +274,17 @@ impl Tree {
         let mut with = Some(with);
         let mut once =
             |at: Timestamp, cell: Cell<'_>| with.take().expect("one version is found once")(at, cell);
-        let memtables = self.shared.memtables.borrow();
-        let instead = match memtables.get(key, hash, at, &mut once) {
-            Ok(found) => return Get::Found(found),
+        let layers = self.shared.layers.borrow();
+        let instead = match layers.get(key, hash, at, &mut once) {
+            Ok(found) => return found.map_or(Get::Absent, Get::Found),
             Err(instead) => instead,
         };
         self.shared.reads.point();
         let version = self.shared.version.borrow();
         let asked = Asked { key, hash, at, version: instead.unwrap_or(&version) };
         self.shared
-            .look(asked, instead.is_none(), once)
-            .unwrap_or_else(|miss| Get::OnDisk(memtables.probe(key, hash, at, &version, miss)))
+            .look(asked, once)
+            .unwrap_or_else(|miss| Get::OnDisk(layers.probe(key, hash, at, &version, miss)))
     }
 
     /// The highest value that was passed to [`Tree::set_safe_point`].
@@ -452,8 +316,7 @@ impl Tree {
             // Boxed, because most reads end above, and hundreds of their futures share the CPU's cache.
             found = Box::pin(table.get(&key, hash, at, own)).await?;
         }
-        Ok(found
-            .inspect(|(at, cell)| self.shared.cache_row(asked, *at, cell.borrow(), row_cache::Source::Disk)))
+        Ok(found.inspect(|(at, cell)| self.shared.load_row(asked, *at, cell.borrow())))
     }
 
     /// Whether another engine of the [`CompactionPool`](crate::CompactionPool) has little work of its own.
@@ -489,18 +352,9 @@ impl Tree {
         self.shared.damages()
     }
 
-    /// A cursor over the versions of `range` that are visible at `at`. It sees the tree as it is now, and rows that are
-    /// put later at or before `at`, which there are none of if `at` was published.
-    #[must_use]
-    pub fn cursor(&self, range: KeyRange<'_>, at: Timestamp) -> Cursor {
-        let sources =
-            self.shared.memtables.borrow().sources(&self.shared.version.borrow(), range, Timestamp::ZERO, at);
-        Cursor::new(sources, range, at, self.shared.engine.spawner.clone())
-    }
-
-    /// Seals the active memtable between two log entries. It holds exactly the rows after the
+    /// Seals the active epoch between two log entries. It holds exactly the writes after the
     /// previous flush point, up to `flush_point`. Its flush runs in the background, after those of
-    /// the memtables sealed earlier.
+    /// the epochs sealed earlier.
     ///
     /// # Panics
     /// When `flush_point` lies before the previous one.
@@ -510,26 +364,29 @@ impl Tree {
         self.seal_without(None, flush_point);
     }
 
-    /// Ends the active memtable, and takes what is `excised` out of it and of everything before it.
+    /// Ends the active epoch, and takes what is `excised` out of it and of everything before it.
     fn seal_without(&self, excised: Option<Rc<Excision>>, flush_point: FlushPoint) {
         if excised.is_some() {
             self.detach_snapshots();
         }
-        let active = self.shared.engine.new_memtable();
-        let mut memtables = self.shared.memtables.borrow_mut();
-        let memtable = std::mem::replace(&mut memtables.active, active);
-        memtable.seal();
-        memtables.sealed.push_front(Sealed { memtable, flush_point, excised });
-        drop(memtables);
+        let mut layers = self.shared.layers.borrow_mut();
+        let pool = layers.active.clone();
+        let frozen = pool.seal();
+        if let Some(excision) = excised.as_ref() {
+            layers.active = pool.successor(excision.instead.at_max());
+        }
+        layers.sealed.push_front(Sealed { pool, frozen, flush_point, excised });
+        drop(layers);
         self.shared.start_jobs();
     }
 
-    /// Forgets the rows that were not sealed, and gives their memory back: for a tree whose owner has stopped. They are in its
-    /// log, and nothing is sealed any more.
+    /// Forgets the writes that were not sealed, and frees the pool: for a tree whose owner has stopped. They are in its
+    /// log. Reads may still find them until the sealed epochs are flushed.
     pub fn forget_active(&self) {
         self.detach_snapshots();
-        let active = self.shared.engine.new_memtable();
-        std::mem::replace(&mut self.shared.memtables.borrow_mut().active, active).leave_budget();
+        let active = &mut self.shared.layers.borrow_mut().active;
+        active.abandon();
+        *active = active.successor(Timestamp::ZERO);
     }
 
     /// How far the tables reach, durably: the log up to here may be dropped.
@@ -544,17 +401,29 @@ impl Tree {
         self.shared.flushed.borrow().index
     }
 
-    /// Bytes of the active memtable.
+    /// The dirty bytes that were written since the last seal.
     #[must_use]
     pub fn active_bytes(&self) -> usize {
-        self.shared.memtables.borrow().active.bytes()
+        self.shared.layers.borrow().active.active_bytes()
     }
 
-    /// What becomes of the sealed memtables.
+    /// The estimated time to replay the writes since the last seal.
+    #[must_use]
+    pub fn active_replay_nanos(&self) -> u64 {
+        self.shared.layers.borrow().active.active_replay_nanos()
+    }
+
+    /// Adds to that estimate, for work that writes no row.
+    #[inline]
+    pub fn add_replay_nanos(&self, nanos: u64) {
+        self.shared.layers.borrow().active.add_replay_nanos(nanos);
+    }
+
+    /// What becomes of the sealed epochs.
     #[must_use]
     pub fn flush_state(&self) -> FlushState {
         let shared = &self.shared;
-        if shared.memtables.borrow().sealed.is_empty() {
+        if shared.layers.borrow().sealed.is_empty() {
             FlushState::Idle
         } else if shared.engine.is_poisoned() {
             FlushState::Over
@@ -569,28 +438,28 @@ impl Tree {
         }
     }
 
-    /// Bytes of this tree's memtables.
+    /// The dirty bytes of this tree.
     #[must_use]
-    pub fn memtable_bytes(&self) -> usize {
-        self.shared.memtable_bytes()
+    pub fn dirty_bytes(&self) -> usize {
+        self.shared.dirty_bytes()
     }
 
-    /// Whether the active memtable is large enough to be sealed before the next log entry.
+    /// Whether the active epoch is large enough to be sealed before the next log entry.
     #[must_use]
     pub fn should_seal(&self) -> bool {
-        let (memtables, engine) = (self.shared.memtables.borrow(), &self.shared.engine);
-        memtables.active.filled_bytes() >= engine.options.memtable_bytes_seal
-            || memtables.active.bytes() >= engine.memtable_bytes_max.get().max(1)
+        let (active, engine) = (&self.shared.layers.borrow().active, &self.shared.engine);
+        let bytes_max = engine.options.dirty_bytes_seal.min(engine.dirty_bytes_max.get());
+        active.active_bytes() >= bytes_max.clamp(1, ACTIVE_BYTES_MAX) || active.has_long_history()
     }
 
-    /// Whether more rows may be admitted: the memtables of the engine are within their budget, and compaction keeps
+    /// Whether more rows may be admitted: the dirty rows of the engine are within their budget, and compaction keeps
     /// up with this tree.
     #[must_use]
     pub fn room(&self) -> bool {
         self.shared.has_room()
     }
 
-    /// Whether more rows should wait for a moment though there is room: in the last quarter of the budget of memtables, and from half
+    /// Whether more rows should wait for a moment though there is room: in the last quarter of the budget for dirty rows, and from half
     /// way to the depth of level 0 at which there is none, they are let in at a rate that falls the less is left. Ask before each batch;
     /// [`Engine::next_deadline`](crate::Engine::next_deadline) says when to ask again.
     #[must_use]
@@ -599,14 +468,13 @@ impl Tree {
             self.shared.engine.options;
         let excess = self.shared.version.borrow().level0_runs().saturating_sub(compact.midpoint(max));
         let engine = &self.shared.engine;
-        let memtable_bytes_max = engine.memtable_bytes_max.get();
-        let (left, quarter) =
-            (memtable_bytes_max.saturating_sub(engine.memtable_bytes()), memtable_bytes_max / 4);
+        let dirty_bytes_max = engine.dirty_bytes_max.get();
+        let (left, quarter) = (dirty_bytes_max.saturating_sub(engine.dirty_bytes()), dirty_bytes_max / 4);
         // While a flush pauses, whose ever it is, waiting does not help: who finds no room is told so soon.
         let left = if left < quarter && engine.paused().is_some() { quarter } else { left };
         let bytes_per_second =
             write_throttle::bytes_per_second((excess, engine.trees_behind()), left, quarter);
-        let row_bytes = self.shared.memtables.borrow().active.row_bytes();
+        let row_bytes = self.shared.layers.borrow().active.dirtied_bytes();
         self.shared.write_throttle.holds(row_bytes, bytes_per_second, &engine.timer)
     }
 
@@ -619,13 +487,13 @@ impl Tree {
             && version.tables().any(|(_, table)| table.is_damaged())
     }
 
-    /// Bytes that may be written by work that was admitted, before it must wait for memtables to reach the disk: an eighth
+    /// Bytes that may be written by work that was admitted, before it must wait for dirty rows to reach the disk: an eighth
     /// of their budget lies beyond what [`Tree::room`] asks for.
     #[must_use]
     pub fn room_bytes(&self) -> usize {
         let engine = &self.shared.engine;
-        let max = engine.memtable_bytes_max.get();
-        (max + max / 8).saturating_sub(engine.memtable_bytes())
+        let max = engine.dirty_bytes_max.get();
+        (max + max / 8).saturating_sub(engine.dirty_bytes())
     }
 
     /// Figures of this moment.
@@ -634,7 +502,7 @@ impl Tree {
         self.shared.metrics()
     }
 
-    /// Whether no memtable waits for its flush and no compaction is due.
+    /// Whether no epoch waits for its flush and no compaction is due.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.shared.is_idle()
@@ -715,14 +583,15 @@ impl TreeShared {
     /// See [`Tree::room`].
     pub fn has_room(&self) -> bool {
         let engine = &self.engine;
-        let room = engine.memtable_bytes() < engine.memtable_bytes_max.get()
-            && self.version.borrow().level0_runs() < engine.options.level0_tables_max;
+        let room = engine.dirty_bytes() < engine.dirty_bytes_max.get()
+            && self.version.borrow().level0_runs() < engine.options.level0_tables_max
+            && !self.layers.borrow().active.is_full();
         self.full.see(!room, engine.timer.now());
         room
     }
 
     fn is_idle(&self) -> bool {
-        !self.flushing.get() && self.compacting.get() == 0 && self.memtables.borrow().sealed.is_empty()
+        !self.flushing.get() && self.compacting.get() == 0 && self.layers.borrow().sealed.is_empty()
     }
 
     pub fn metrics(&self) -> TreeMetrics {
@@ -734,8 +603,8 @@ impl TreeShared {
         let live = garbage::live(version.tables().map(|(_, table)| &table.info));
         let damaged_tables = version.tables().filter(|(_, table)| table.is_damaged()).count();
         TreeMetrics {
-            memtable_bytes: self.memtable_bytes(),
-            sealed: self.memtables.borrow().sealed.len(),
+            dirty_bytes: self.dirty_bytes(),
+            sealed: self.layers.borrow().sealed.len(),
             is_idle: self.is_idle(),
             level_tables: version.levels.iter().map(Vec::len).collect(),
             level_bytes: by_level(|table| table.info.bytes),
@@ -748,7 +617,9 @@ impl TreeShared {
                 written_bytes: self.progress.written_bytes.load(Ordering::Relaxed),
                 ..self.work.get()
             },
-            reads: self.reads.metrics(),
+            reads: self
+                .reads
+                .metrics(self.layers.borrow().active.retention.hits.each_ref().map(StdCell::get)),
             full_nanos: self.full.nanos(self.engine.timer.now()),
             slowed_nanos: self.write_throttle.held_nanos(),
             trouble: self.trouble.borrow().clone(),
@@ -759,18 +630,13 @@ impl TreeShared {
         self.version.borrow().clone()
     }
 
-    pub fn memtable_bytes(&self) -> usize {
-        let memtables = self.memtables.borrow();
-        let sealed = memtables.sealed.iter().map(|sealed| sealed.memtable.bytes());
-        memtables.active.bytes() + sealed.sum::<usize>()
+    pub fn dirty_bytes(&self) -> usize {
+        self.layers.borrow().pools().map(|pool| pool.usage().dirty_bytes).sum()
     }
 
-    /// The last entry before those of the active memtable.
+    /// The last entry before those of the active epoch.
     fn sealed_flush_point(&self) -> LogIndex {
-        let memtables = self.memtables.borrow();
-        memtables
-            .sealed
-            .front()
-            .map_or_else(|| self.flushed.borrow().index, |sealed| sealed.flush_point.index)
+        let layers = self.layers.borrow();
+        layers.sealed.front().map_or_else(|| self.flushed.borrow().index, |sealed| sealed.flush_point.index)
     }
 }

@@ -334,7 +334,7 @@ impl Group {
             && (apply.applied().0 > apply.tree().flushed_index() || apply.tree().active_bytes() > 0)
     }
 
-    /// Whether the memtable was asked to be sealed, or one is on its way to tables.
+    /// Whether the tree was asked to seal its dirty rows, or some are on its way to tables.
     pub fn is_sealing(&self) -> bool {
         let apply = &self.machine.apply;
         apply.is_sealing() || apply.tree().flush_state() != FlushState::Idle

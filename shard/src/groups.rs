@@ -680,7 +680,7 @@ impl Groups {
         } else {
             member.group.refuse_overdue(&moment, ReplyError::Overloaded, out);
             // Level 0 may be what is full: another small table would not help it.
-            if self.env.engine.memtable_bytes() >= self.env.engine.memtable_bytes_max() {
+            if self.env.engine.dirty_bytes() >= self.env.engine.dirty_bytes_max() {
                 self.env.request_seal(&mut self.members[at].group);
             }
         }

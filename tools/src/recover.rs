@@ -99,8 +99,8 @@ pub(crate) fn settings(empty_groups: &[u32], keys: pinion_io::crypto::Keys) -> r
         // The recovery logs a few records per group. The server returns to its own segment size.
         wal: pinion_wal::Options { segment_bytes: 4 << 20, ..pinion_wal::Options::default() },
         rows: pinion_lsm::Options {
-            memtable_bytes_seal: 64 << 20,
-            memtable_bytes_max: 256 << 20,
+            dirty_bytes_seal: 64 << 20,
+            dirty_bytes_max: 256 << 20,
             ..pinion_lsm::Options::default()
         },
         emptied: empty_groups.iter().copied().map(GroupId).collect(),

@@ -343,7 +343,7 @@ fn fill_strings(side: &Side) -> Result<(), String> {
     side.load_every_key(closed_loop(64, &[&format!("SET __key__ {}", value())]))
 }
 
-/// Moves all of Pinion's keys from memtables to tables.
+/// Writes all of Pinion's dirty rows to tables.
 pub fn flush(side: &Side) -> Result<(), String> {
     side.servers[0].say("PINION FLUSH", &[])?;
     side.settle()

@@ -22,7 +22,7 @@ use pinion_wal::LogIndex;
 use super::work::{KEY_BYTES, Store};
 
 const TREE: TreeId = TreeId(16);
-/// A memtable is sealed when it has this part of the memory of all, as in a server.
+/// The tree is sealed when its dirty rows have this part of their budget.
 const SEAL_PART: usize = 4;
 /// After so many puts it is asked whether there is room.
 const PUTS_PER_ADMISSION: u64 = 16;
@@ -172,8 +172,8 @@ impl Store for Pinion<'_> {
         self.snapshots.clear();
         self.open = None;
         let options = Options {
-            memtable_bytes_seal: self.memtable_bytes / SEAL_PART,
-            memtable_bytes_max: self.memtable_bytes,
+            dirty_bytes_seal: self.memtable_bytes / SEAL_PART,
+            dirty_bytes_max: self.memtable_bytes,
             compression_last: Compression::Lz4,
             filter_bits: 10,
             ..Options::default()

@@ -571,7 +571,7 @@ pub enum Report {
     Group,
     /// PINION RESET-TIME: make expiry time equal to the wall clock.
     ResetTime,
-    /// PINION FLUSH: flush the memtables of every core.
+    /// PINION FLUSH: flush the dirty rows of every core.
     Flush,
     /// The same under the names that the oracle has for it: SAVE, BGSAVE, BGREWRITEAOF.
     Save {

@@ -579,7 +579,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Bytes,
         "BYTES",
         "0",
-        "Flush memtables and shrink caches to keep memory use below this, such as 512mb. Commands that add \
+        "Hold less data in memory to keep memory use below this, such as 512mb. Commands that add \
          data are refused only if requests and replies alone exceed it, or it is below 1mb. \
          No key is evicted. 0 means no limit",
     )
@@ -605,7 +605,7 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Bytes,
         "BYTES",
         "1GiB",
-        "A single node refuses commands that add data while less than this and the size of its memtables and buffers is free, so \
+        "A single node refuses commands that add data while less than this and the size of its dirty rows and buffers is free, so \
          that deletions still work. At most a quarter of the file system counts. 0 disables the reserve",
     ),
     setting(

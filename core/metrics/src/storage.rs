@@ -6,7 +6,7 @@
 //! large values, block cache hits, misses]`. Damage is described as text.
 
 use pinion_lsm::IoClass::{Compaction, Flush, Log, Read, Scrub, Snapshot};
-use pinion_lsm::{CacheMetrics, Damage, Engine, Lookups, ScrubMetrics, TreeMetrics};
+use pinion_lsm::{CacheMetrics, Damage, Engine, Lookups, PoolMetrics, ScrubMetrics, TreeMetrics};
 use pinion_protocol::resp::Encoder;
 use pinion_state::position_of;
 
@@ -17,6 +17,7 @@ use crate::series::{number, text, write_text};
 pub struct Rows {
     trees: Vec<(u32, TreeMetrics)>,
     cache: CacheMetrics,
+    pool: PoolMetrics,
     scrub: ScrubMetrics,
     engine: Engine,
 }
@@ -31,15 +32,20 @@ impl Rows {
 type Figure = (fn(&Rows) -> u64, Kind, &'static str, &'static str);
 
 /// Every number that is neither of a level nor of a group.
-pub const FIGURES: [Figure; 43] = [
-    (|of| of.sum(|tree| tree.sealed as u64), Now, "memtables_waiting", "Memtables waiting to be flushed"),
+pub const FIGURES: [Figure; 48] = [
+    (
+        |of| of.sum(|tree| tree.sealed as u64),
+        Now,
+        "memtables_waiting",
+        "Flushes that are under way or waiting",
+    ),
     (
         |of| of.sum(|tree| u64::from(!tree.is_idle)),
         Now,
         "trees_at_work",
         "Groups with a running or pending flush or compaction",
     ),
-    (|of| of.sum(|tree| tree.work.flushes), Total, "flushes", "Memtables flushed to tables"),
+    (|of| of.sum(|tree| tree.work.flushes), Total, "flushes", "Flushes of dirty rows to tables"),
     (
         |of| of.sum(|tree| tree.work.flush_bytes),
         Total,
@@ -132,8 +138,9 @@ pub const FIGURES: [Figure; 43] = [
         "blob_live_bytes",
         "Bytes in blob files that tables still reference",
     ),
-    (|of| of.sum(|tree| tree.reads.points), Total, "table_reads", "Point reads that missed the memtables"),
-    (|of| of.sum(|tree| tree.reads.row_hits), Total, "row_hits", "Point reads answered by the row cache"),
+    (|of| of.sum(|tree| tree.reads.points), Total, "table_reads", "Point reads that no dirty row answered"),
+    (|of| of.sum(|tree| tree.reads.dirty_hits), Total, "dirty_hits", "Point reads that a dirty row answered"),
+    (|of| of.sum(|tree| tree.reads.row_hits), Total, "row_hits", "Other point reads that the pool answered"),
     (|of| of.sum(|tree| tree.reads.filter.hits), Total, "filter_hits", "Filters found in the block cache"),
     (|of| of.sum(|tree| tree.reads.filter.misses), Total, "filter_misses", "Filters read from the disk"),
     (|of| of.sum(|tree| tree.reads.index.hits), Total, "index_hits", "Indexes found in the block cache"),
@@ -142,12 +149,31 @@ pub const FIGURES: [Figure; 43] = [
     (|of| of.sum(|tree| tree.reads.data.misses), Total, "data_misses", "Data blocks read from the disk"),
     (|of| of.sum(|tree| tree.reads.values.hits), Total, "value_hits", "Blob values found in the block cache"),
     (|of| of.sum(|tree| tree.reads.values.misses), Total, "value_misses", "Blob values read from the disk"),
-    (|of| of.cache.budget_bytes as u64, Now, "cache_budget_bytes", "Capacity of the block cache"),
     (
-        |of| of.cache.row_bytes as u64,
+        |of| of.pool.budget_bytes as u64,
+        Now,
+        "pool_budget_bytes",
+        "Capacity of the pool, for rows and cached blocks",
+    ),
+    (|of| of.pool.resident_bytes as u64, Now, "resident_bytes", "Memory of all rows in the pool"),
+    (|of| of.pool.evicted, Total, "row_evictions", "Rows evicted from the pool"),
+    (
+        |of| of.pool.replay_nanos / 1000,
+        Now,
+        "recovery_micros",
+        "Estimated time to replay the log after a crash",
+    ),
+    (
+        |of| of.pool.budget_bytes.saturating_sub(of.pool.dirty_bytes).max(of.cache.budget_bytes) as u64,
+        Now,
+        "cache_budget_bytes",
+        "Capacity of the pool that dirty rows leave to clean rows and blocks",
+    ),
+    (
+        |of| of.pool.resident_bytes.saturating_sub(of.pool.dirty_bytes) as u64,
         Now,
         "cache_row_bytes",
-        "Part of the cache capacity used by the row cache",
+        "Part of that capacity used by clean rows",
     ),
     (|of| of.cache.evicted, Total, "cache_evictions", "Blocks evicted from the block cache"),
     (|of| of.scrub.bytes, Total, "scrub_bytes", "Bytes read by scrubbing"),
@@ -167,7 +193,7 @@ pub const FIGURES: [Figure; 43] = [
 pub struct Storage {
     /// Bytes of rows that are not flushed.
     pub memtable_bytes: u64,
-    /// Bytes of cached blocks.
+    /// Bytes of cached blocks and clean rows.
     pub cache_bytes: u64,
     /// By [`FIGURES`].
     pub figures: [u64; FIGURES.len()],
@@ -207,6 +233,7 @@ impl Storage {
         let rows = Rows {
             trees,
             cache: engine.cache().metrics(),
+            pool: engine.pool_metrics(),
             scrub: engine.scrub_metrics(),
             engine: engine.clone(),
         };
@@ -225,8 +252,8 @@ impl Storage {
             [u64::from(*group), bytes, sum(|part| part.hits) + tree.reads.row_hits, sum(|part| part.misses)]
         };
         Self {
-            memtable_bytes: engine.memtable_bytes() as u64,
-            cache_bytes: rows.cache.used_bytes as u64,
+            memtable_bytes: engine.dirty_bytes() as u64,
+            cache_bytes: engine.cached_bytes() as u64,
             figures: FIGURES.map(|(of, ..)| of(&rows)),
             groups: rows.trees.iter().map(group).collect(),
             damages: engine.damages().iter().map(tell).collect(),

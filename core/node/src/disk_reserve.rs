@@ -17,7 +17,7 @@ const NEAR_BYTES: u64 = 4 << 30;
 pub(crate) struct DiskReserve {
     /// The setting `disk-reserve`.
     pub bytes: u64,
-    /// The memtables count too, because their flush needs space.
+    /// The dirty rows count too, because their flush needs space.
     pub memory: Share,
     pub cluster_view: Arc<ClusterView>,
 }
@@ -37,7 +37,7 @@ impl DiskReserve {
         let spare = spare_bytes(
             self.bytes,
             self.cluster_view.is_short_of_space(),
-            self.memory.of_all(),
+            self.memory.with_dirty_rows(),
             tables,
             fixed,
         );

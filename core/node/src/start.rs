@@ -17,7 +17,7 @@ use pinion_io::disk::direct::DirectDisk;
 use pinion_io::disk::volumes::Volumes;
 use pinion_io::disk::{Disk, SyncTimes, block_on};
 use pinion_io::task::Tasks;
-use pinion_lsm::{Cache, Engine};
+use pinion_lsm::{Cache, Engine, PoolShares};
 use pinion_mesh::publish::Published;
 use pinion_metrics::board::Board;
 use pinion_metrics::logging::{Logs, NODE};
@@ -58,9 +58,6 @@ use crate::signal::{Asked, StopSignals};
 
 /// With less memory than this, a mix of overloads can exceed it by more than a tenth.
 const SAFE_MEMORY_BYTES: u64 = 256 << 20;
-
-/// Of the memtable budget of a core, one memtable is sealed at this part, so that several can be on their way to disk.
-const MEMTABLE_SEAL_PART: usize = 4;
 
 /// Of the memory of a core for rows, the kernel gives so much at the start at most: half a second on a machine whose host
 /// has to find it first, a few hundredths on bare metal.
@@ -343,10 +340,8 @@ struct Node {
     seed: u64,
     settings: Settings,
     log_buffer_bytes: usize,
-    /// A core's part of the memory for rows that are not flushed.
-    memtable_bytes: usize,
-    /// What all cores have for rows: nothing is cached yet while the log is replayed.
-    row_bytes: usize,
+    /// A core's part of the memory for rows.
+    pool_bytes: usize,
     /// What a core keeps for other nodes that lack it.
     laggard_bytes: usize,
     /// What a core copies from other nodes in a second.
@@ -403,10 +398,7 @@ impl Node {
         let bootstrap = Bootstrap::alone(ClusterId(1), NodeId(1));
         let layout = Layout::found(&Wanted { cores, groups: None, bootstrap });
         let log_buffer_bytes = memory_budget.bytes_per_core(Use::LogBuffers);
-        let memtable_bytes = memory_budget.bytes_per_core(Use::Memtables);
-        let row_bytes =
-            usize::try_from(memory_budget.bytes(Use::Memtables) + memory_budget.bytes(Use::Cache))
-                .expect("memory is addressable");
+        let pool_bytes = memory_budget.bytes_per_core(Use::Rows);
         Ok(Self {
             layout,
             is_new: true,
@@ -415,8 +407,7 @@ impl Node {
             seed: random_number()?,
             settings,
             log_buffer_bytes,
-            memtable_bytes,
-            row_bytes,
+            pool_bytes,
             laggard_bytes: memory_budget.bytes_per_core(Use::Nodes) / 2,
             snapshot_bytes_per_second: config.snapshot_bytes_per_second.div_ceil(cores.into()),
             zone: config.zone.clone(),
@@ -440,11 +431,15 @@ impl Node {
         let disk = disk.timed(&times).with_keys(self.settings.keys.clone());
         // A core's reservation starts at its floor.
         let floors = Reservations::of(&self.settings.budgets);
-        let cache = Cache::new(floors.cache.bytes());
-        let rows = rows(floors.memtables.bytes(), self.blob_bytes_min);
-        let engine = Engine::new(disk.clone(), spawner.clone(), cache, rows);
-        engine.warm(floors.memtables.bytes().min(WARM_BYTES_MAX));
-        let mut options = groups(floors.proposals.bytes(), self.log_buffer_bytes, self.memtable_bytes);
+        let shares = PoolShares::of(floors.rows.bytes(), 0);
+        let rows = pinion_lsm::Options {
+            pool_bytes: floors.rows.bytes(),
+            dirty_bytes_max: shares.dirty_bytes,
+            ..rows(self.pool_bytes, self.blob_bytes_min)
+        };
+        let engine = Engine::new(disk.clone(), spawner.clone(), Cache::new(shares.cache_bytes), rows);
+        engine.warm(shares.dirty_bytes.min(WARM_BYTES_MAX));
+        let mut options = groups(floors.proposals.bytes(), self.log_buffer_bytes, self.pool_bytes);
         if self.settings.neighbours.is_some() {
             options.wal = options.wal.patient();
         }
@@ -460,9 +455,9 @@ impl Node {
             options: pinion_shard::Options {
                 stores_load_history: true,
                 lanes: self.apply_parallelism,
-                replay_bytes_max: self.row_bytes,
+                replay_bytes_max: self.pool_bytes * usize::from(self.settings.cores),
                 // The cache is empty during a start.
-                recovered_bytes_max: floors.cache.bytes() / 4,
+                recovered_bytes_max: shares.cache_bytes / 2,
                 laggard_bytes_max: self.laggard_bytes,
                 census_bytes_max: (self.settings.memory_bytes_max / 64) as usize
                     / usize::from(self.settings.cores),
@@ -474,6 +469,8 @@ impl Node {
         let now = host.now();
         let groups =
             host.complete(Some(&mut tasks), Groups::open(setup, now)).ok_or(CoreError::Stalled)??;
+        groups.engine().divide_pool(floors.rows.bytes());
+        groups.engine().load_trees(self.pool_bytes / 4 * 3);
         if groups.cluster_members().level > Level::OWN {
             return Err(CoreError::Level(groups.cluster_members().level));
         }
@@ -649,39 +646,37 @@ fn lay_out(
     let disk = Disk::new().with_keys(keys.clone());
     let mut driver = DirectDisk::new(directory.path())?.with_volumes(volumes.clone());
     let layout = block_on(&disk, &mut driver, None, layout::open(&disk, &wanted))?;
-    let [proposals, buffers, memtables] =
-        [Use::Proposals, Use::LogBuffers, Use::Memtables].map(|of| memory_budget.bytes_per_core(of));
-    let wal = groups(proposals, buffers, memtables).wal;
+    let [proposals, buffers, pool] =
+        [Use::Proposals, Use::LogBuffers, Use::Rows].map(|of| memory_budget.bytes_per_core(of));
+    let wal = groups(proposals, buffers, pool).wal;
     for group in config.accept_losses.iter().copied().map(GroupId) {
         let tasks = Tasks::new(Rc::new(Tsc::new()));
         let engine =
-            Engine::new(disk.clone(), tasks.spawner(), Cache::new(0), rows(memtables, config.blob_bytes_min));
+            Engine::new(disk.clone(), tasks.spawner(), Cache::new(0), rows(pool, config.blob_bytes_min));
         let accepted = accept_loss(&disk, &engine, &layout, group, &wal);
         say(&block_on(&disk, &mut driver, None, accepted)?.to_string());
     }
     Ok(block_on(&disk, &mut driver, None, rehome::rehome(&disk, layout, wanted.cores, &wal))?)
 }
 
-fn rows(memtable_bytes: usize, blob_bytes_min: u64) -> pinion_lsm::Options {
+fn rows(pool_bytes: usize, blob_bytes_min: u64) -> pinion_lsm::Options {
+    let dirty_bytes_max = PoolShares::of(pool_bytes, 0).dirty_bytes;
     pinion_lsm::Options {
-        memtable_bytes_seal: memtable_bytes / MEMTABLE_SEAL_PART,
-        memtable_bytes_max: memtable_bytes,
+        // The other half is for the writes during a flush.
+        dirty_bytes_seal: dirty_bytes_max / 2,
+        dirty_bytes_max,
         blob_bytes_min: usize::try_from(blob_bytes_min).ok().filter(|&bytes| bytes > 0).unwrap_or(usize::MAX),
         ..pinion_lsm::Options::default()
     }
 }
 
-fn groups(
-    proposal_bytes_max: usize,
-    log_buffer_bytes: usize,
-    memtable_bytes: usize,
-) -> pinion_shard::Options {
+fn groups(proposal_bytes_max: usize, log_buffer_bytes: usize, pool_bytes: usize) -> pinion_shard::Options {
     let wal = pinion_wal::Options::default().with_buffer_bytes(log_buffer_bytes);
-    // A start holds what the log retains, which is two segments at least.
-    let wal =
-        pinion_wal::Options { segment_bytes: wal.segment_bytes.min(1 << memtable_bytes.ilog2()), ..wal };
-    // What memtables cannot hold need not be replayed, nor read again at every start.
-    let retained_bytes_max = (memtable_bytes as u64).clamp(2 * wal.segment_bytes, wal.retained_bytes_max);
+    // A flush is cheap while the log since the last one is about as long as the dirty rows.
+    let log_bytes = pool_bytes / 8 * 3;
+    // The log retains two segments at least.
+    let wal = pinion_wal::Options { segment_bytes: wal.segment_bytes.min(1 << log_bytes.ilog2()), ..wal };
+    let retained_bytes_max = (log_bytes as u64).clamp(2 * wal.segment_bytes, wal.retained_bytes_max);
     let wal = pinion_wal::Options { retained_bytes_max, ..wal };
     pinion_shard::Options { proposal_bytes_max, wal, ..pinion_shard::Options::default() }
 }

@@ -106,8 +106,7 @@ impl Context<'_> {
             configure_groups(self.owner, self.live, self.settings);
         }
         if self.account.follow_maxmemory(self.live.maxmemory, self.settings.buffer_bytes) {
-            self.owner.engine().set_memtable_bytes_max(self.account.memtable_bytes_max());
-            self.owner.engine().cache().resize(self.account.cache_bytes_max());
+            self.owner.engine().divide_pool(self.account.pool_bytes());
         }
         self.account.out_of_space = self.owner.cluster_view().is_short_of_space();
         self.connections.follow_timeout(&self.live.clients);

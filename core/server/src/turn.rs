@@ -557,14 +557,11 @@ impl Core {
     fn follow_reservations(&mut self) {
         let Self { account, owner, connections, clock, .. } = self;
         let client_bytes = connections.follow_reservations();
-        let cache = owner.engine().cache().metrics();
-        let (memtable_bytes, proposal_bytes) = (owner.engine().memtable_bytes(), owner.proposal_bytes());
-        account.report_usage(proposal_bytes + client_bytes);
-        if let Some(bytes) = account.follow_memtables(memtable_bytes) {
-            owner.engine().set_memtable_bytes_max(bytes);
-        }
-        if let Some(bytes) = account.follow_cache(cache.used_bytes, cache.spared_by_tib, clock.now.mono) {
-            owner.engine().cache().resize(bytes);
+        let (engine, proposal_bytes) = (owner.engine(), owner.proposal_bytes());
+        account.report_usage(proposal_bytes + client_bytes, engine.dirty_bytes());
+        let (wanted_bytes, spared_by_tib) = (engine.wanted_pool_bytes(), engine.cache().spared_by_tib());
+        if let Some(bytes) = account.follow_pool(wanted_bytes, spared_by_tib, clock.now.mono) {
+            engine.divide_pool(bytes);
         }
         if let Some(bytes) = account.follow_proposals(proposal_bytes) {
             owner.set_proposal_bytes_max(bytes);

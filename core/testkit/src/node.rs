@@ -56,6 +56,8 @@ pub struct NodeOptions {
     pub rows: pinion_lsm::Options,
     /// Bytes of the block cache of each core.
     pub cache_bytes: usize,
+    /// What the pool has besides that. The seed and the place of a node choose one, so that replicas differ.
+    pub clean_bytes: [usize; 3],
     /// What clients must give, if anything.
     pub password: Option<Vec<u8>>,
     /// Who may use DEBUG.
@@ -85,7 +87,18 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Small segments, memtables and caches, so that little work reaches every corner.
+    /// The engine of one of its cores.
+    #[must_use]
+    pub fn engine(&self, disk: Disk, spawner: pinion_io::task::Spawner, cache: Cache) -> Engine {
+        let clean_bytes = self.clean_bytes[((self.seed / 3 % 3) as usize + self.member.0) % 3];
+        let pool_bytes = if clean_bytes == 0 { 0 } else { self.cache_bytes + clean_bytes };
+        let engine =
+            Engine::new(disk, spawner, cache, pinion_lsm::Options { pool_bytes, ..self.rows.clone() });
+        engine.load_trees(clean_bytes);
+        engine
+    }
+
+    /// Small segments, flushes and caches, so that little work reaches every corner.
     #[must_use]
     pub fn small(cores: u16, groups: u32, seed: u64) -> Self {
         Self {
@@ -98,7 +111,7 @@ impl NodeOptions {
                 ..pinion_shard::Options::default()
             },
             rows: pinion_lsm::Options {
-                memtable_bytes_seal: 8 << 10,
+                dirty_bytes_seal: 8 << 10,
                 block_bytes: 512,
                 partition_blocks: 2,
                 table_bytes: 4 << 10,
@@ -106,6 +119,7 @@ impl NodeOptions {
                 ..pinion_lsm::Options::default()
             },
             cache_bytes: 1 << 20,
+            clean_bytes: [0, 96 << 10, 64 << 20],
             replication_factor: None,
             placement: Vec::new(),
             password: None,
@@ -308,7 +322,7 @@ fn open(
             layout: layout.clone(),
             disk: own.clone(),
             spawner: spawner.clone(),
-            engine: Engine::new(own, spawner, cache, options.rows.clone()),
+            engine: options.engine(own, spawner, cache),
             allocator: allocator.clone(),
             cluster_view: cluster_view.clone(),
             seed: options.seed ^ u64::from(core.0) << 32,

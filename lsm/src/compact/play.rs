@@ -112,7 +112,7 @@ impl Play {
         written
     }
 
-    /// One memtable reaches level 0.
+    /// One flush reaches level 0.
     pub fn flush(&mut self, rows: Rows) {
         let written = self.write(rows, 0);
         self.flushed += written;
@@ -199,18 +199,18 @@ fn levels_before_and_after() {
     crate::testing::assert_golden("compaction.txt", &transcript);
 }
 
-/// Bytes written for a byte flushed, and held for a byte of rows, when a set of rows fills `flushes` memtables and is
+/// Bytes written for a byte flushed, and held for a byte of rows, when a set of rows takes `flushes` flushes and is
 /// overwritten twice; in hundredths.
 fn amplification(flushes: u64) -> (u64, u64) {
     let (rows, per_flush) = (flushes * 60, 60);
     let options = Options { table_bytes: per_flush * ROW_BYTES / 2, ..Options::default() };
     let (mut play, mut rng, mut held_max) = (Play::new(options), fastrand::Rng::with_seed(1), 0);
-    let mut memtable = Rows::new();
+    let mut dirty = Rows::new();
     for number in 0..3 * rows {
         let number = if number < rows { number } else { rng.u64(..rows) };
-        memtable.insert(crate::hash::hash_of(&number.to_le_bytes()).to_be_bytes().to_vec(), true);
-        if memtable.len() as u64 == per_flush {
-            play.flush(std::mem::take(&mut memtable));
+        dirty.insert(crate::hash::hash_of(&number.to_le_bytes()).to_be_bytes().to_vec(), true);
+        if dirty.len() as u64 == per_flush {
+            play.flush(std::mem::take(&mut dirty));
             while play.compact().is_some() {}
             held_max = held_max.max(play.held());
         }

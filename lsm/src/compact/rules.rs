@@ -50,8 +50,12 @@ impl DropRules {
 
     /// Whether every version of a table is declared dead.
     pub fn is_dead(&self, table: &TableInfo) -> bool {
-        let dead_below = self.dead_below(common_prefix(&table.min, &table.max));
-        dead_below > Timestamp::ZERO && table.at_max <= dead_below
+        self.is_dead_version(common_prefix(&table.min, &table.max), table.at_max)
+    }
+
+    /// Whether the versions at `at` of all keys that begin with `prefix` are declared dead.
+    pub fn is_dead_version(&self, prefix: &[u8], at: Timestamp) -> bool {
+        at.max(Timestamp(1)) <= self.dead_below(prefix)
     }
 
     /// The latest declaration for a prefix of `key` that the safe point has passed.

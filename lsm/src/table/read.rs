@@ -452,9 +452,9 @@ impl Table {
         Ok(self.file.cache.insert_meta(self.partition(&meta), meta))
     }
 
-    /// Caches a block that was not read; one with `hot` rows comes to stay.
-    pub fn cache_block(&self, meta: &Rc<Meta>, number: usize, block: &Rc<Block>, hot: bool) {
-        self.file.cache.insert_block(self.partition(meta), meta, number, block, hot);
+    /// Caches a block with hot rows that was just written.
+    pub fn cache_block(&self, meta: &Rc<Meta>, number: usize, block: &Rc<Block>) {
+        self.file.cache.insert_block(self.partition(meta), meta, number, block, true);
     }
 
     /// Whether a reader has found a block of its file cached, and some still are.
@@ -593,7 +593,6 @@ impl TableFile {
     fn note_hit(&self) {
         self.was_hit.set(true);
         self.reads.hit(Cached::Data);
-        self.cache.rows().note_block_hit();
     }
 }
 

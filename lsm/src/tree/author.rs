@@ -36,13 +36,13 @@ impl Author<'_> {
         turn.is_some()
     }
 
-    /// How much is left of the room that it may take its time for: memtables may grow to three quarters of their budget, of which half is
+    /// How much is left of the room that it may take its time for: dirty rows may grow to three quarters of their budget, of which half is
     /// always in use, and level 0 until it [is behind](Progress::is_behind).
     fn slack(self) -> Slack {
         let (engine, options) = (self.engine, &self.engine.options);
         let (whole, end, used) = if self.is_flush {
-            let quarter = engine.memtable_bytes_max.get() / 4;
-            (quarter, 3 * quarter, engine.memtable_bytes())
+            let quarter = engine.dirty_bytes_max.get() / 4;
+            (quarter, 3 * quarter, engine.dirty_bytes())
         } else if self.progress.behind.strong_count() > 1 {
             // Whichever tree that is, it may be waiting for the place of this compaction.
             return Slack::NONE;

@@ -148,7 +148,7 @@ impl TreeShared {
         }
         let engine = &self.engine;
         let free = engine.disk.free_space().await;
-        let taken = engine.memtable_bytes() as u64 + engine.compacting_bytes.get();
+        let taken = engine.dirty_bytes() as u64 + engine.compacting_bytes.get();
         let room = free.as_ref().map_or(0, |free| free.saturating_sub(taken));
         let (version, claims) = (self.version(), self.claims.borrow().clone());
         let Some(mut pick) = pick(&self.shape(&version, &claims, room), &engine.options) else {
@@ -211,6 +211,7 @@ impl TreeShared {
         if self.version.borrow().tables().any(|(_, table)| is_due(&table.info)) {
             self.start_compaction();
         }
+        self.layers.borrow().active.follow_rules(rules);
     }
 
     pub(super) fn drop_rules(&self) -> DropRules {

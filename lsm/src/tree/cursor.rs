@@ -1,7 +1,8 @@
 //! Cursors: the rows of a range that are visible at a timestamp, in key order, both ways.
 //!
-//! A cursor merges its sources, newest first: memtables, then tables. Each source stands at one key; of equal keys the
+//! A cursor merges its sources, newest first: pools, then tables. Each source stands at one key; of equal keys the
 //! first source that has a visible version decides, because versions of a key are written in their order.
+//! While the pool has every row of the range, the other sources stay dormant.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use crate::blob::{BlobRef, ValuesAhead};
 use crate::cell::{Cell, CellTag, Stored};
 use crate::error::ReadError;
 use crate::ids::Timestamp;
-use crate::memtable::{Memtable, MemtableCursor};
+use crate::pool::{Pool, PoolCursor, Reader};
 use crate::table::{RunWalk, Table};
 
 /// Keys that are passed between two offers to let other tasks run.
@@ -43,10 +44,13 @@ pub struct Row<'a> {
 }
 
 /// The rows of a range that are visible at a timestamp, in the order of their keys, both ways. A fresh cursor stands outside the
-/// range: `next` answers the first row, `prev` the last one. While it lives, the memtables and tables that it reads stay, though
+/// range: `next` answers the first row, `prev` the last one. While it lives, the rows and tables that it reads stay, though
 /// they may be flushed or replaced meanwhile.
 pub struct Cursor {
     sources: Vec<Source>,
+    /// The sources after the first, while that has every row.
+    dormant: Vec<Source>,
+    reader: Rc<Reader>,
     from: Vec<u8>,
     to: Option<Vec<u8>>,
     at: Timestamp,
@@ -65,6 +69,8 @@ pub struct Cursor {
     /// Whether a deleted key is returned, with an empty value.
     returns_tombstones: bool,
     is_at_tombstone: bool,
+    /// The timestamp of the last answer.
+    written_at: Timestamp,
     /// Values in blob files are read only for versions from this timestamp on.
     blobs_since: Timestamp,
     /// Whether the current step stays pending forever instead of starting a read or yielding.
@@ -107,7 +113,7 @@ pub(super) struct Source {
 }
 
 enum Rows {
-    Memtable { walk: MemtableCursor, key: Vec<u8>, valid: bool },
+    Pool(PoolCursor),
     Tables(RunWalk),
 }
 
@@ -120,9 +126,17 @@ enum Seen {
 
 impl Cursor {
     /// Over `sources`, newest first.
-    pub(super) fn new(sources: Vec<Source>, range: KeyRange<'_>, at: Timestamp, spawner: Spawner) -> Self {
+    pub(super) fn new(
+        sources: Vec<Source>,
+        range: KeyRange<'_>,
+        at: Timestamp,
+        reader: Rc<Reader>,
+        spawner: Spawner,
+    ) -> Self {
         Self {
             sources,
+            dormant: Vec::new(),
+            reader,
             from: range.from.to_vec(),
             to: range.to.map(<[u8]>::to_vec),
             at,
@@ -136,13 +150,41 @@ impl Cursor {
             passed: 0,
             returns_tombstones: false,
             is_at_tombstone: false,
+            written_at: Timestamp::ZERO,
             blobs_since: Timestamp::ZERO,
             avoids_io: false,
         }
     }
 
+    /// Lets the cursor skip the tables while the pool has every row. The pool lacks some tombstones.
+    pub(super) fn resident_first(mut self) -> Self {
+        self.dormant = self.sources.split_off(1);
+        self
+    }
+
+    /// Makes it a cursor of [changes](super::View::changes_since).
+    pub(super) fn of_changes(mut self, since: Timestamp) -> Self {
+        for source in &mut self.sources {
+            if let Rows::Pool(walk) = &mut source.rows {
+                walk.skip_stored(&self.reader);
+            }
+        }
+        Self { blobs_since: since, returns_tombstones: true, ..self }
+    }
+
+    /// Wakes the dormant sources if rows of the range may be missing from the pool.
+    fn follow_pool(&mut self) {
+        if let (false, Some(Source { rows: Rows::Pool(walk), .. })) =
+            (self.dormant.is_empty(), self.sources.first())
+            && !walk.pool().has_all(&self.from, self.to.as_deref(), self.at)
+        {
+            self.sources.append(&mut self.dormant);
+            self.way = None;
+        }
+    }
+
     /// Makes the cursor return deleted keys too, with an empty value. The caller can then bound its
-    /// work in a range that is full of tombstones.
+    /// work in a range that is full of tombstones. It need not return all of them.
     #[must_use]
     pub const fn with_tombstones(mut self) -> Self {
         self.returns_tombstones = true;
@@ -155,12 +197,10 @@ impl Cursor {
         self.is_at_tombstone
     }
 
-    /// Spares a reader that ignores versions older than `since` the reading of their values from blob
-    /// files. Such versions have an empty value.
-    #[must_use]
-    pub const fn without_blobs_before(mut self, since: Timestamp) -> Self {
-        self.blobs_since = since;
-        self
+    /// The key, the timestamp and the cell of the last answer.
+    pub(super) fn current(&self) -> (&[u8], Timestamp, Cell<'_>) {
+        let cell = if self.is_at_tombstone { Cell::Tombstone } else { Cell::Inline(&self.value) };
+        (self.key.as_deref().expect("it has answered a row"), self.written_at, cell)
     }
 
     /// The first visible row after the last answer. Once it has answered none, it starts over from the other end of
@@ -180,7 +220,7 @@ impl Cursor {
         self.step(Way::Backward, false).await
     }
 
-    /// Like [`Cursor::next`], or [`Cursor::prev`] if `is_reverse`, over the memtables and the cache.
+    /// Like [`Cursor::next`], or [`Cursor::prev`] if `is_reverse`, over the pool and the cache.
     /// Returns `None` if the step needs the disk or passes many deleted keys. It starts no I/O, and a
     /// later step in the same direction returns the row that this one would have returned.
     pub fn try_step(&mut self, is_reverse: bool) -> Option<Result<Option<Row<'_>>, ReadError>> {
@@ -191,43 +231,25 @@ impl Cursor {
         }
     }
 
-    /// Continues a forward walk without copies, while the next rows come from one memtable and `each` returns true.
-    /// It passes a few dozen keys at most, and may pass none. `each` must not write to the tree.
-    pub fn lend_from_memtable(&mut self, each: &mut dyn FnMut(Row<'_>) -> bool) {
-        let is_plain = self.way == Some(Way::Forward) && self.ranks.alone && !self.returns_tombstones;
-        let (Some(best), Some(last)) = (self.ranks.best.filter(|_| is_plain), &mut self.key) else { return };
-        let Source { rows: Rows::Memtable { walk, .. }, excised, .. } = &self.sources[best] else { return };
-        if !excised.is_empty() {
-            return;
-        }
-        let second = self.ranks.second.and_then(|second| self.sources[second].key());
-        let end = second.into_iter().chain(self.to.as_deref()).min();
-        let moved = walk.lend(self.at, end, last, |key, at, value| each(Row { key, at, value }));
-        if let Rows::Memtable { walk, .. } = &mut self.sources[best].rows {
-            *walk = moved;
-        }
-        self.sources[best].rows.settle();
-        self.rank(Way::Forward);
-    }
-
     async fn step(&mut self, way: Way, avoids_io: bool) -> Result<Option<Row<'_>>, ReadError> {
         if std::mem::replace(&mut self.avoids_io, avoids_io) != avoids_io {
-            for source in &mut self.sources {
+            for source in self.sources.iter_mut().chain(&mut self.dormant) {
                 if let Rows::Tables(walk) = &mut source.rows {
                     walk.avoids_io = avoids_io;
                 }
             }
         }
-        if self.way != Some(way) {
-            self.way = None;
-            self.values = ValuesAhead::new(way == Way::Backward);
-            for source in &mut self.sources {
-                source.position(way, self.key.as_deref(), &self.from, self.to.as_deref()).await?;
-            }
-            self.rank(way);
-            self.way = Some(way);
-        }
         loop {
+            self.follow_pool();
+            if self.way != Some(way) {
+                self.way = None;
+                self.values = ValuesAhead::new(way == Way::Backward);
+                for source in &mut self.sources {
+                    source.position(way, self.key.as_deref(), &self.from, self.to.as_deref()).await?;
+                }
+                self.rank(way);
+                self.way = Some(way);
+            }
             let Some(best) = self.best(way) else {
                 self.key = None;
                 self.way = None;
@@ -263,7 +285,7 @@ impl Cursor {
             if let Some((at, tag)) =
                 found.filter(|(_, tag)| *tag == CellTag::Inline || self.returns_tombstones)
             {
-                self.is_at_tombstone = tag != CellTag::Inline;
+                (self.is_at_tombstone, self.written_at) = (tag != CellTag::Inline, at);
                 let key = self.key.as_deref().expect("just set");
                 return Ok(Some(Row { key, at, value: &self.value }));
             }
@@ -338,7 +360,7 @@ impl Cursor {
         let end = if self.ranks.alone { best + 1 } else { self.sources.len() };
         let mut sources = self.sources[best..end].iter().filter(|source| source.key() == Some(key));
         sources.find_map(|source| match &source.rows {
-            Rows::Memtable { walk, .. } => walk.visible(at, &mut take),
+            Rows::Pool(walk) => walk.visible(at, &mut take),
             Rows::Tables(walk) => walk.visible().map(|(at, cell, table)| match cell {
                 Stored::Here(cell) => take(at, cell),
                 Stored::Blob(blob) => (at, Seen::Blob(table.clone(), BlobRef::decode(blob))),
@@ -348,9 +370,8 @@ impl Cursor {
 }
 
 impl Source {
-    pub fn memtable(table: Rc<Memtable>, excised: &[Rc<Excision>]) -> Self {
-        let rows = Rows::Memtable { walk: MemtableCursor::new(table), key: Vec::new(), valid: false };
-        Self { rows, excised: excised.to_vec(), over: false }
+    pub fn pool(pool: Rc<Pool>, excised: &[Rc<Excision>]) -> Self {
+        Self { rows: Rows::Pool(PoolCursor::new(pool)), excised: excised.to_vec(), over: false }
     }
 
     /// The versions at or before `at` in tables that follow one another.
@@ -361,7 +382,7 @@ impl Source {
     fn key(&self) -> Option<&[u8]> {
         match &self.rows {
             _ if self.over => None,
-            Rows::Memtable { key, valid, .. } => valid.then_some(key),
+            Rows::Pool(walk) => walk.key(),
             Rows::Tables(walk) => walk.key(),
         }
     }
@@ -408,36 +429,27 @@ impl Source {
 impl Rows {
     async fn seek(&mut self, key: &[u8]) -> Result<(), ReadError> {
         match self {
-            Self::Memtable { walk, .. } => walk.seek(key),
+            Self::Pool(walk) => walk.seek(key),
             Self::Tables(walk) => walk.seek(key).await?,
         }
-        self.settle();
         Ok(())
     }
 
     async fn seek_before(&mut self, key: Option<&[u8]>) -> Result<(), ReadError> {
         match self {
-            Self::Memtable { walk, .. } => walk.seek_before(key),
+            Self::Pool(walk) => walk.seek_before(key),
             Self::Tables(walk) => walk.seek_before(key).await?,
         }
-        self.settle();
         Ok(())
     }
 
     async fn advance(&mut self, way: Way) -> Result<(), ReadError> {
         match (&mut *self, way) {
-            (Self::Memtable { walk, .. }, Way::Forward) => walk.next(),
-            (Self::Memtable { walk, .. }, Way::Backward) => walk.previous(),
+            (Self::Pool(walk), Way::Forward) => walk.next(),
+            (Self::Pool(walk), Way::Backward) => walk.previous(),
             (Self::Tables(walk), Way::Forward) => walk.next().await?,
             (Self::Tables(walk), Way::Backward) => walk.previous().await?,
         }
-        self.settle();
         Ok(())
-    }
-
-    fn settle(&mut self) {
-        if let Self::Memtable { walk, key, valid } = self {
-            *valid = walk.copy_key(key);
-        }
     }
 }

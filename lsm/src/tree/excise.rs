@@ -1,9 +1,9 @@
 //! Excision: a range of keys leaves a tree at once, whatever it holds.
 //!
-//! An excision belongs to a log entry, as rows do. The tree seals the memtable at that entry, and
-//! every read that starts after the call skips older rows in the range. Memtables sealed earlier
+//! An excision belongs to a log entry, as rows do. The tree seals its epoch at that entry, and
+//! every read that starts after the call skips older rows in the range. Epochs sealed earlier
 //! are flushed unchanged, because a replay from their flush points must find those rows. The edit
-//! that installs the flush of the excision's own memtable removes the range from all tables. It
+//! that installs the flush of the excision's own epoch removes the range from all tables. It
 //! drops the tables inside the range, and narrows those that cross an end to parts of their files.
 //! The flush point therefore tells whether the excision is durable.
 //!
@@ -104,7 +104,7 @@ impl Span {
 }
 
 impl Tree {
-    /// Takes every key of `range` out of the tree, with all of its versions, and seals the active memtable at `flush_point` as
+    /// Takes every key of `range` out of the tree, with all of its versions, and seals the active epoch at `flush_point` as
     /// [`Tree::seal`] does. Keys may be put there again at once.
     ///
     /// Reads that begin after the call do not find what was there, at any timestamp; those that began before see what they

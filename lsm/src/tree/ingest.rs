@@ -131,7 +131,7 @@ impl Ingestion {
         tables.map(|(_, table)| table.info.at_max).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Puts the tables in the place of everything that the tree has in their range, and seals the active memtable at `flush_point`:
+    /// Puts the tables in the place of everything that the tree has in their range, and seals the active epoch at `flush_point`:
     /// an [excision](Tree::excise) that leaves something there. Reads that begin after the call see it. It is durable, in one
     /// edit, once [`Tree::flushed`] has reached `flush_point`; until then a replay of the log has to ingest the checkpoint again.
     ///

@@ -17,22 +17,18 @@ use super::output::Output;
 use super::written::Written;
 use super::{Sealed, TreeShared};
 use crate::backlog::Backlog;
-use crate::cell::{Cell, CellTag, Stored};
+use crate::cell::Stored;
 use crate::compact::Cuts;
 use crate::error::Poison;
 use crate::format::{FileNumber, tree_dir};
-use crate::ids::Timestamp;
 use crate::manifest::{CreateError, Edit, Manifest, remove_unfinished};
-use crate::memtable::{Memtable, MemtableCursor};
+use crate::pool::{BATCH_BYTES, DirtyRows};
 use crate::table::Table;
 use crate::version::Version;
 
 /// The first and the longest pause before a retry, in milliseconds.
 const RETRY_MILLIS_MIN: u64 = 10;
 const RETRY_MILLIS_MAX: u64 = 2_000;
-
-/// Versions of a key are copied out of a memtable until they have this many bytes.
-const COPIED_BYTES: usize = 256 << 10;
 
 /// Pauses that double.
 pub(super) struct Backoff(u64);
@@ -52,7 +48,7 @@ impl TreeShared {
     /// Starts what background work there is, unless it runs already.
     pub(crate) fn start_jobs(self: &Rc<Self>) {
         let spawner = &self.engine.spawner;
-        if !self.memtables.borrow().sealed.is_empty() && !self.flushing.replace(true) {
+        if !self.layers.borrow().sealed.is_empty() && !self.flushing.replace(true) {
             let tree = self.clone();
             spawner.spawn(Class::Flush, async move { tree.flush_all().await });
         }
@@ -62,29 +58,33 @@ impl TreeShared {
             (backlog > Backlog::NONE).then(|| (engine.behind.clone(), engine.backlogs.count(backlog)));
         self.start_compaction();
         self.start_manifest_rekey();
+        self.start_loading();
     }
 
-    /// Flushes sealed memtables, oldest first, until there is none.
+    /// Flushes sealed epochs, oldest first, until there is none.
     async fn flush_all(self: Rc<Self>) {
         let mut backoff = Backoff::new();
         while !self.engine.is_poisoned() {
-            let Some(sealed) = self.memtables.borrow().sealed.back().cloned() else { break };
+            let Some(sealed) = self.layers.borrow().sealed.back().cloned() else { break };
             match self.flush(sealed).await {
                 Ok(Ok(())) => backoff = Backoff::new(),
                 Ok(Err(Poison { .. })) => break,
                 Err(error) => self.pause_flush(error, &mut backoff).await,
+            }
+            // An owner that replays its log gives no ticks.
+            while self.engine.budget.shrink() {
+                self.engine.spawner.pace().await;
             }
         }
         self.flushing.set(false);
     }
 
     async fn flush(self: &Rc<Self>, sealed: Sealed) -> Result<Result<(), Poison>, DiskError> {
-        let Sealed { memtable, flush_point, excised } = sealed;
-        let written = match self.write_flush(&memtable, excised.as_deref()).await {
+        let written = match self.write_flush(&sealed).await {
             Ok(written) => written,
             Err(error) => return self.retried_or_final(error).map(Err),
         };
-        let bytes = written.bytes();
+        let (bytes, Sealed { pool, frozen, flush_point, excised }) = (written.bytes(), sealed);
         let mut recorded = flush_point.clone();
         if pinion_io::planted::is("replay-from-wrong-index") {
             recorded.index.0 = recorded.index.0.saturating_sub(1).max(self.flushed.borrow().index.0);
@@ -92,15 +92,8 @@ impl TreeShared {
         let edit = Edit { flush_point: Some(recorded), ..written.edit(0) };
         let tables = self.open_tables(&self.version(), written, 0).await;
         let installed = self.install_flush(edit, tables, excised.as_deref(), || {
-            let popped = self.memtables.borrow_mut().sealed.pop_back();
-            assert!(
-                popped.is_some_and(|popped| Rc::ptr_eq(&popped.memtable, &memtable)),
-                "flush order is seal order"
-            );
-            memtable.leave_budget();
-            if excised.is_some() {
-                self.forget_rows();
-            }
+            self.layers.borrow_mut().sealed.pop_back();
+            pool.note_flush(frozen.epoch);
             *self.flushed.borrow_mut() = flush_point;
             if bytes > 0 {
                 let mut usual = self.flushed_bytes.get();
@@ -115,68 +108,30 @@ impl TreeShared {
         Ok(installed.await)
     }
 
-    async fn write_flush(
-        &self,
-        memtable: &Rc<Memtable>,
-        excised: Option<&Excision>,
-    ) -> Result<Written, DiskError> {
+    async fn write_flush(&self, sealed: &Sealed) -> Result<Written, DiskError> {
         // A flush holds several copies of a long row, outside the budget.
-        let _place = match memtable.longest_cell_bytes() {
-            ..=COPIED_BYTES => None,
+        let _place = match sealed.frozen.longest_cell_bytes {
+            ..=BATCH_BYTES => None,
             bytes => Some(self.engine.flushing.enter(bytes).await),
         };
         let cuts = Cuts::new(self.engine.options.table_bytes, self.version.borrow().ends_below(0));
         let author = Author { engine: &self.engine, progress: &self.progress, is_flush: true };
         let mut output = Output::new(author, false, cuts, self.guards.borrow().iter().cloned().collect());
-        let result = self.write_memtable(memtable, excised, &mut output).await;
+        let result = self.write_epoch(sealed, &mut output).await;
         output.conclude(result).await?.named(&self.engine.disk, self.id).await
     }
 
-    async fn write_memtable(
-        &self,
-        memtable: &Rc<Memtable>,
-        excised: Option<&Excision>,
-        output: &mut Output<'_>,
-    ) -> Result<(), DiskError> {
+    async fn write_epoch(&self, sealed: &Sealed, output: &mut Output<'_>) -> Result<(), DiskError> {
         let rules = self.drop_rules();
-        let mut walk = MemtableCursor::new(memtable.clone());
-        let (mut key, mut bytes, mut rows) =
-            (Vec::new(), Vec::new(), Vec::<(Timestamp, CellTag, usize)>::new());
-        walk.seek(b"");
-        let mut prefetched = 0;
-        while walk.copy_key(&mut key) {
-            if prefetched == 0 {
-                prefetched = walk.prefetch(rules.safe_point);
-            }
-            prefetched -= 1;
-            self.forget_row(&key);
-            if excised.is_some_and(|excision| excision.covers(&key))
-                && !pinion_io::planted::is("excised-rows-flushed")
-            {
-                walk.next();
-                self.engine.spawner.pace().await;
-                continue;
-            }
-            output.was_read = walk.was_read();
-            let (mut judge, mut versions, mut more) = (rules.judge(&key), walk.versions(), true);
-            while more && !judge.keeps_no_more() {
-                more = walk.walk(&mut versions, |at, cell| {
-                    // Older versions may lie in tables: a tombstone must hide them.
-                    if judge.keeps(at, cell == Cell::Tombstone, || false) {
-                        bytes.extend_from_slice(cell.bytes());
-                        rows.push((at, cell.tag(), bytes.len()));
-                    }
-                    bytes.len() < COPIED_BYTES && !judge.keeps_no_more()
-                });
-                let mut start = 0;
-                for (at, tag, end) in rows.drain(..) {
-                    output.add(&key, at, Stored::Here(Cell::new(tag, &bytes[start..end]))).await?;
-                    start = end;
+        let excised = sealed.excised.as_ref().filter(|_| !pinion_io::planted::is("excised-rows-flushed"));
+        let mut rows = DirtyRows::new(&sealed.pool, sealed.frozen.epoch, &rules);
+        while rows.advance() {
+            for (key, at, cell) in rows.batch() {
+                if excised.is_none_or(|excision| !excision.covers(key)) {
+                    output.add(key, at, Stored::Here(cell)).await?;
+                    self.engine.spawner.pace().await;
                 }
-                bytes.clear();
-                bytes.shrink_to(COPIED_BYTES);
             }
-            walk.next();
             self.engine.spawner.pace().await;
         }
         output.finish().await

@@ -18,7 +18,7 @@ use crate::ids::Timestamp;
 use crate::options::Options;
 use crate::table::block::RowSet;
 use crate::table::{TableBuilder, TableOptions};
-use crate::warming::{Heat, Kept};
+use crate::warming::Kept;
 use crate::write_pacing::PIECE_BYTES;
 
 /// Bytes written at once.
@@ -58,13 +58,10 @@ impl Interest {
         *self = Self { rows: self.rows + 1, read, is_among_hot };
     }
 
-    fn take_heat(&mut self, author: Author<'_>) -> Heat {
+    /// The rows that were read by key, if the block is hot.
+    fn take_if_hot(&mut self) -> Option<RowSet> {
         let Self { read, is_among_hot, .. } = std::mem::take(self);
-        match (is_among_hot || read != RowSet::NONE, author.is_flush) {
-            (true, _) => Heat::Hot(read),
-            (false, true) => Heat::New,
-            (false, false) => Heat::Cold,
-        }
+        (is_among_hot || read != RowSet::NONE).then_some(read)
     }
 }
 
@@ -119,8 +116,10 @@ impl<'a> Output<'a> {
         }
         let (writer, builder) = self.table.as_mut().expect("just opened");
         builder.add(key, at, cell);
-        if let Some(ended) = builder.take_ended() {
-            self.kept.keep(ended, self.block.take_heat(self.author), &self.author.engine.cache);
+        if let Some(ended) = builder.take_ended()
+            && let Some(found) = self.block.take_if_hot()
+        {
+            self.kept.keep(ended, found, &self.author.engine.cache);
         }
         let is_live = !cell.is_tombstone();
         self.block.add(is_live && self.was_read, is_live && self.is_among_hot);
@@ -212,7 +211,9 @@ impl<'a> Output<'a> {
         let Some((writer, builder)) = &mut self.table else { return Ok(()) };
         let info = builder.finish();
         let last = builder.take_ended().expect("a table ends with a block");
-        self.kept.keep(last, self.block.take_heat(self.author), &self.author.engine.cache);
+        if let Some(found) = self.block.take_if_hot() {
+            self.kept.keep(last, found, &self.author.engine.cache);
+        }
         while builder.ready_bytes() > 0 {
             let len = builder.ready_bytes().min(WRITE_BYTES);
             writer.write(len, |into| builder.take(into)).await?;

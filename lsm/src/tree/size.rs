@@ -10,7 +10,7 @@ use crate::version::Version;
 /// The size of a tree at one moment. It keeps the tables of that moment on the disk.
 pub struct Sizes {
     version: Rc<Version>,
-    /// Bytes in memtables, without the estimated share of overwritten versions.
+    /// Bytes of the dirty rows, without their displaced versions.
     pub memory_bytes: u64,
 }
 
@@ -18,9 +18,9 @@ impl Tree {
     /// Its size now.
     #[must_use]
     pub fn sizes(&self) -> Sizes {
-        let memtables = self.shared.memtables.borrow();
-        let all = memtables.sealed.iter().map(|sealed| &sealed.memtable).chain([&memtables.active]);
-        Sizes { version: self.shared.version(), memory_bytes: all.map(|it| it.newest_bytes()).sum() }
+        let memory_bytes =
+            self.shared.layers.borrow().pools().map(|pool| pool.dirty_row_bytes() as u64).sum();
+        Sizes { version: self.shared.version(), memory_bytes }
     }
 }
 

@@ -1,15 +1,14 @@
 //! A snapshot keeps one timestamp readable for a slow reader.
 //!
-//! Unlike a [`View`], it keeps no flushed memtable in memory. Flushes and compactions keep the versions that it
+//! Unlike a [`View`], it keeps no flushed rows in memory. Flushes and compactions keep the versions that it
 //! sees, and its reader takes a new view for each step. An excision removes rows at all timestamps. So the snapshots that
-//! exist then keep the memtables and tables from before it.
+//! exist then keep the pools and tables from before it.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
-use super::{Memtables, Tree, View};
+use super::view::Pinned;
+use super::{Tree, View};
 use crate::ids::Timestamp;
-use crate::version::Version;
 
 /// The rows of a tree at one timestamp.
 pub struct Snapshot {
@@ -19,14 +18,13 @@ pub struct Snapshot {
 
 /// The timestamp of a snapshot, and a serial number.
 type Id = (Timestamp, u64);
-type Sources = (Memtables, Rc<Version>);
 
 /// The snapshots of a tree.
 #[derive(Default)]
 pub(super) struct Snapshots {
     created: u64,
     /// Each has its own sources after an excision.
-    open: BTreeMap<Id, Option<Box<Sources>>>,
+    open: BTreeMap<Id, Option<Box<Pinned>>>,
 }
 
 impl Snapshots {
@@ -49,9 +47,8 @@ impl Tree {
 
     /// Gives the snapshots their own sources, because rows are about to leave the tree.
     pub(super) fn detach_snapshots(&self) {
-        let shared = &self.shared;
-        for sources in shared.snapshots.borrow_mut().open.values_mut() {
-            sources.get_or_insert_with(|| Box::new((shared.memtables.borrow().clone(), shared.version())));
+        for (&(at, _), pinned) in &mut self.shared.snapshots.borrow_mut().open {
+            pinned.get_or_insert_with(|| Box::new(self.pin(at)));
         }
     }
 }
@@ -67,7 +64,7 @@ impl Snapshot {
     #[must_use]
     pub fn view(&self) -> View {
         match self.tree.shared.snapshots.borrow().open[&self.id].as_deref().cloned() {
-            Some((memtables, version)) => View { tree: self.tree.clone(), memtables, version, at: self.id.0 },
+            Some(pinned) => View { tree: self.tree.clone(), pinned, at: self.id.0 },
             None => self.tree.view(self.id.0),
         }
     }

@@ -19,11 +19,11 @@ const WAIT_NANOS_MIN: u64 = 1_000_000;
 /// The rate of row bytes that a tree may accept, or `None` if it is not throttled.
 ///
 /// Level 0 has `excess` runs too many. `trees` counts the trees whose compactions lag. `left` bytes
-/// remain of the last `quarter` of the memtable budget.
+/// remain of the last `quarter` of the budget for dirty rows.
 pub(super) fn bytes_per_second((excess, trees): (usize, usize), left: usize, quarter: usize) -> Option<u64> {
     let by_depth =
         excess.checked_sub(1).map(|more| (BYTES_PER_SECOND_MAX >> more.min(20)) / trees.max(1) as u64);
-    // Squared, because many trees may fill the memtables together.
+    // Squared, because many trees may fill the budget together.
     let squared = |bytes: usize| (bytes as u128).pow(2);
     let by_memory = (left < quarter)
         .then(|| (u128::from(BYTES_PER_SECOND_MAX) * squared(left) / squared(quarter)) as u64);
@@ -32,7 +32,7 @@ pub(super) fn bytes_per_second((excess, trees): (usize, usize), left: usize, qua
 
 #[derive(Default)]
 pub(super) struct WriteThrottle {
-    /// Bytes of rows of the active memtable when it was last asked.
+    /// Bytes of rows of the active epoch when it was last asked.
     seen_bytes: Cell<usize>,
     /// When what was let in until then is carried away.
     paid_at: Cell<Mono>,
@@ -58,11 +58,11 @@ impl WriteThrottle {
             self.since.set(None);
             return false;
         };
-        // A memtable that was sealed since began with nothing.
+        // An epoch that has begun since started with nothing.
         let put = row_bytes.checked_sub(seen).unwrap_or(row_bytes) as u64;
         let nanos = put.saturating_mul(1_000_000_000) / bytes_per_second.max(1);
         let paid_at = Mono(self.paid_at.get().max(now).0.saturating_add(nanos));
-        // What was let in before may still be on its way into the memtable.
+        // What was let in before may still be on its way into the pool.
         let paid_at = paid_at.min(self.since.get().unwrap_or(now).plus_millis(WAIT_MILLIS_MAX));
         self.paid_at.set(paid_at);
         let holds = paid_at.nanos_since(now) >= WAIT_NANOS_MIN;

@@ -45,7 +45,7 @@ pub struct RandomRun {
     pub excised: u64,
     /// Ranges replaced by what a checkpoint holds.
     pub ingested: u64,
-    /// Memtables flushed.
+    /// Flushes.
     pub flushes: u64,
     /// Compactions installed.
     pub compactions: u64,
@@ -244,10 +244,10 @@ impl Player<'_> {
         (key, at, value)
     }
 
-    /// Writes as an owner does: when there is room, and with a seal when the memtable is full.
+    /// Writes as an owner does: when there is room, and with a seal when the epoch is large enough.
     fn admit(&mut self, puts: Vec<Put>) -> Result<(), Stop> {
         while !self.world.tree().room() {
-            // A replay fills memtables too.
+            // A replay makes rows dirty too.
             self.seal_if_full();
             let moved = self.world.step();
             ensure(moved || self.world.tree().room(), || "there is never room again".into())?;

@@ -35,10 +35,14 @@ pub const WORKLOADS: [Workload; 7] = [
     Workload::Rekey,
 ];
 
-/// Keys of several shapes: hashed ones, members of a collection, prefixes of one another.
+/// Keys of several shapes: hashed ones, elements of objects, ones with a long common prefix, prefixes of one another.
 pub(super) fn random_key(rng: &mut fastrand::Rng, spread: u32) -> Vec<u8> {
     let number = rng.u32(..spread);
-    match rng.u8(..8) {
+    match rng.u8(..10) {
+        8.. => {
+            let name = [u64::from(number), pinion_lsm::hash_of(&number.to_le_bytes())][number as usize % 2];
+            [&[0x81; 10][..], &[0, 1], &u64::from(number % 3).to_be_bytes(), &name.to_be_bytes()].concat()
+        }
         0 => vec![b'x'; (number % 20) as usize],
         1..4 => format!("collection/member-{number:05}").into_bytes(),
         _ => pinion_lsm::hash_of(&number.to_le_bytes()).to_be_bytes().to_vec(),

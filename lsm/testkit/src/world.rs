@@ -49,8 +49,9 @@ impl Ticks for Counter {
 /// Small limits, so that short workloads come to every kind of work.
 pub(super) fn options(seed: u64) -> Options {
     Options {
-        memtable_bytes_seal: 1 << 20,
-        memtable_bytes_max: 1 << 30,
+        pool_bytes: [0, 64 << 20, 48 << 10, 160 << 10, 4 << 20][(seed % 5) as usize],
+        dirty_bytes_seal: 1 << 20,
+        dirty_bytes_max: 1 << 30,
         block_bytes: [200, 512, 2048][(seed % 3) as usize],
         partition_blocks: [4, 3, 1][(seed % 3) as usize],
         table_bytes: 2 << 10,
@@ -124,6 +125,7 @@ impl World {
         let [engine, other] = [0, 1].map(|number| {
             let engine = Engine::new(disk.clone(), tasks.spawner(), Cache::new(cache_bytes), options.clone());
             engine.join(&compaction_pool, number);
+            engine.load_trees(options.pool_bytes);
             engine
         });
         let (model, durable, hint) = (Model::default(), LogIndex(0), Hint::default());
@@ -373,12 +375,6 @@ impl World {
                         Ok(Some(row)) => seen.push(owned(row)),
                         Ok(None) => return Some(seen),
                         Err(_) => return None,
-                    }
-                    if seen.len() % 3 == 1 {
-                        cursor.lend_from_memtable(&mut |row| {
-                            seen.push(owned(row));
-                            seen.len() % 7 != 0
-                        });
                     }
                 }
             };

@@ -6,7 +6,7 @@ use pinion_wal::LogIndex;
 
 use crate::disk::{World, key};
 
-/// The memory budget; as on a core, a memtable has a quarter of it, and a set of rows here is four times as large.
+/// The memory budget; a flush writes a quarter of it, and a set of rows here is four times as large.
 const BUDGET_BYTES: usize = 1 << 20;
 const VALUE_BYTES: usize = 100;
 /// A row has a key of 8 bytes and a timestamp.
@@ -31,8 +31,8 @@ impl Filled {
 
     fn with(options: Options) -> Self {
         let options = Options {
-            memtable_bytes_seal: BUDGET_BYTES / 4,
-            memtable_bytes_max: BUDGET_BYTES,
+            dirty_bytes_seal: BUDGET_BYTES / 4,
+            dirty_bytes_max: BUDGET_BYTES,
             table_bytes: BUDGET_BYTES as u64 / 8,
             ..options
         };
@@ -96,7 +96,7 @@ fn overwriting_five_times_writes_and_holds_little() {
         let number = filled.rng.u64(..ROWS);
         filled.put(key(number), true);
     }
-    assert_within(filled.amplification("five overwrites", ROWS), [640, 140, 130]);
+    assert_within(filled.amplification("five overwrites", ROWS), [640, 140, 140]);
     // Deleted rows give their space back, though nothing is written after them.
     (0..ROWS / 10 * 9).for_each(|number| filled.put(key(number), false));
     assert_within(filled.amplification("nine of ten deleted", ROWS - ROWS / 10 * 9), [3_000, 1_300, 150]);

@@ -18,7 +18,7 @@ fn cached(tree: &Tree) -> usize {
     (0..200).filter(is_cached).count()
 }
 
-/// Two trees with a block for each of 200 rows, which are too long for the row cache, and an empty cache that holds nearly one of them.
+/// Two trees with a block for each of 200 rows, and an empty cache that holds nearly one of them.
 fn two_trees() -> (World<SimDisk>, [Tree; 2]) {
     let options = Options { block_bytes: 2_000, blob_bytes_min: usize::MAX, ..Options::default() };
     let mut world = World::with(SimDisk::new(1, Faults::default()), "", options);
@@ -92,9 +92,10 @@ fn the_slab_gives_up_free_regions_for_indexes_on_the_heap() {
     let (mut world, [tree, _]) = two_trees();
     let cache = world.engine.cache().clone();
     cache.resize(4 << 20);
-    world.engine.set_memtable_bytes_max(12 << 20);
+    world.engine.set_pool_bytes(16 << 20);
     world.engine.warm(16 << 20);
     assert_eq!(cache.slab().mapped_bytes(), 16 << 20);
     read(&mut world, &tree, 0, false);
+    world.run();
     assert_eq!(cache.slab().mapped_bytes(), 14 << 20);
 }

@@ -64,7 +64,7 @@ fn a_file_goes_with_its_last_part_and_reader() {
     assert_eq!((flush_point.index, tree.metrics().level_tables.iter().sum()), (LogIndex(6), 0));
 }
 
-/// D8: the ranges leave tables and the memtable in one edit. They may touch, be empty, and come in any order.
+/// D8: the ranges leave tables and the pool in one edit. They may touch, be empty, and come in any order.
 #[test]
 fn several_ranges_are_excised_together() {
     let mut world = sim(Faults::default());

@@ -17,7 +17,7 @@ mod metamorphic;
 mod overwriting;
 mod pace;
 mod planted;
-mod row_cache;
+mod pool;
 mod rows;
 mod scrub;
 mod warmth;

@@ -1,4 +1,4 @@
-//! Trees whose rows are all in memtables.
+//! Trees whose rows are all in memory.
 
 use std::cell::Cell as StdCell;
 use std::future::Future;
@@ -67,7 +67,7 @@ fn get(tree: &Tree, key: &[u8], at: u64) -> Option<(u64, Option<Vec<u8>>)> {
 }
 
 #[test]
-fn reads_see_the_newest_version_at_their_timestamp_across_sealed_memtables() {
+fn reads_see_the_newest_version_at_their_timestamp_across_sealed_epochs() {
     let mut world = World::new();
     let (tree, flush_point) = world.open().unwrap();
     assert_eq!(flush_point, FlushPoint::default());

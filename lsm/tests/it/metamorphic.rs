@@ -4,14 +4,14 @@ use pinion_lsm::{Compression, Options};
 use pinion_lsm_testkit::{Reopens, Setting, operations_under};
 use pinion_testkit::seeds::{Seeds, size};
 
-/// From a flush after every entry to memtables that hold everything, from a table for every key to one for all.
+/// From a flush after every entry to no flush at all, from a table for every key to one for all.
 pub fn settings() -> Vec<(&'static str, Setting)> {
     use Compression::{Lz4, None, Zstd};
     use Reopens::{InPlace, Never, NewProcess};
-    // Memtables of 24 KiB hold a few entries. The levels are small, so that rows come to the deeper ones.
+    // Epochs of 24 KiB hold a few entries. The levels are small, so that rows come to the deeper ones.
     let small = Options {
-        memtable_bytes_seal: 24 << 10,
-        memtable_bytes_max: 1 << 20,
+        dirty_bytes_seal: 24 << 10,
+        dirty_bytes_max: 1 << 20,
         block_bytes: 512,
         partition_blocks: 2,
         table_bytes: 8 << 10,
@@ -36,19 +36,16 @@ pub fn settings() -> Vec<(&'static str, Setting)> {
         blob_garbage_percent_max,
         ..small.clone()
     };
-    let memtables = |memtable_bytes_seal, memtable_bytes_max| Options {
-        memtable_bytes_seal,
-        memtable_bytes_max,
-        ..small.clone()
-    };
+    let dirty =
+        |dirty_bytes_seal, dirty_bytes_max| Options { dirty_bytes_seal, dirty_bytes_max, ..small.clone() };
     let mut settings = vec![
         ("defaults", Options::default(), 64 << 20, Never),
         ("defaults, closed and opened", Options::default(), 64 << 20, InPlace),
         ("defaults, restarted without a cache", Options::default(), 0, NewProcess),
         ("small", small.clone(), 1 << 20, Never),
-        ("a flush after every entry", memtables(1, 1), 1 << 20, NewProcess),
-        ("one memtable that takes the whole budget", memtables(64 << 10, 64 << 10), 1 << 20, Never),
-        ("memtables that hold everything", memtables(1 << 30, 1 << 30), 20 << 10, InPlace),
+        ("a flush after every entry", dirty(1, 1), 1 << 20, NewProcess),
+        ("one epoch that takes the whole budget", dirty(64 << 10, 64 << 10), 1 << 20, Never),
+        ("no flush", dirty(1 << 30, 1 << 30), 20 << 10, InPlace),
         ("blocks of one row, tables of one key", blocks(1, 1), 1 << 20, InPlace),
         ("blocks of one row, without a cache", blocks(1, 64 << 10), 0, Never),
         ("the largest blocks", blocks(64 << 10, 1 << 20), 80 << 10, NewProcess),

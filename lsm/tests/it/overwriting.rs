@@ -9,7 +9,7 @@ use crate::disk::World;
 fn a_version_is_overwritten_only_while_no_view_exists() {
     let mut world = World::with(SimDisk::new(1, Faults::default()), "", Options::default());
     let ((tree, _), hash) = (world.open().unwrap(), Tree::hash(b"k"));
-    let write = |at| tree.overwrite(b"k", hash, Timestamp(at), Cell::Inline(b"v"));
+    let write = |at| tree.write(b"k", hash, Timestamp(at), Cell::Inline(b"v"), true);
     write(1);
     let view = tree.view(Timestamp(1));
     write(2);

@@ -12,13 +12,13 @@ const ROW_BYTES: usize = 1 << 10;
 const ROWS: u64 = 4 << 10;
 const BYTES_PER_SECOND: u64 = 8 << 20;
 
-/// Milliseconds that it takes to flush 4 MiB of rows, and to compact as many, when all memtables may take `memtable_bytes_max`
+/// Milliseconds that it takes to flush 4 MiB of rows, and to compact as many, when dirty rows may take `dirty_bytes_max`
 /// and level 0 is full with so many tables, beside a log that writes so much in a second.
-fn millis(memtable_bytes_max: usize, level0_tables_max: usize, log_bytes: u64) -> [u64; 2] {
+fn millis(dirty_bytes_max: usize, level0_tables_max: usize, log_bytes: u64) -> [u64; 2] {
     let options = Options {
         disk_bytes_per_second: BYTES_PER_SECOND,
-        memtable_bytes_seal: memtable_bytes_max / 2,
-        memtable_bytes_max,
+        dirty_bytes_seal: dirty_bytes_max / 2,
+        dirty_bytes_max,
         level0_tables_compact: 2,
         level0_tables_max,
         compression: Compression::None,
@@ -70,7 +70,7 @@ fn the_background_takes_its_time_while_there_is_room() {
     assert!(is_paced(flush) && is_paced(compaction), "{flush} and {compaction} ms");
     let [flush, compaction] = millis(1 << 30, 100, BYTES_PER_SECOND / 2);
     assert!(is_paced(flush / 2) && is_paced(compaction / 2), "{flush} and {compaction} ms beside a log");
-    // The memtable alone is three quarters of the budget.
+    // The epoch alone is three quarters of the budget.
     let [flush, compaction] = millis(bytes as usize * 5 / 4, 100, 0);
     assert!(flush < whole / 20 && is_paced(compaction), "{flush} and {compaction} ms");
     // Half way to a full level 0.

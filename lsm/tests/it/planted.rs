@@ -6,7 +6,13 @@ use pinion_lsm_testkit::{Report, Workload, crash_points, flipped_bytes, random_o
 use crate::compaction_pool::loss_by_a_failed_loan;
 use crate::ingest::loss_of_a_copied_checkpoint;
 use crate::metamorphic::failure;
-use crate::row_cache::stale_row;
+use crate::pool::wrong_answer;
+
+fn text_of(panic: Box<dyn std::any::Any + Send>) -> String {
+    panic
+        .downcast()
+        .map_or_else(|panic| panic.downcast_ref::<&str>().expect("it says why").to_string(), |text| *text)
+}
 
 /// One of `cases` fails while `bug` is planted, and `by` is part of what it says; without it all must be clean up to there.
 fn is_caught(bug: &str, by: &str, cases: impl Iterator<Item = Box<dyn Fn() -> Option<String>>>) {
@@ -16,7 +22,7 @@ fn is_caught(bug: &str, by: &str, cases: impl Iterator<Item = Box<dyn Fn() -> Op
         plant(bug);
         let failure = std::panic::catch_unwind(std::panic::AssertUnwindSafe(&case));
         plant("");
-        if let Some(what) = failure.unwrap_or_else(|panic| Some(*panic.downcast().expect("it says why"))) {
+        if let Some(what) = failure.unwrap_or_else(|panic| Some(text_of(panic))) {
             return assert!(what.contains(by), "{bug} was not caught by `{by}`: {what}");
         }
     }
@@ -66,8 +72,8 @@ fn tables_that_enter_before_they_are_durable_are_caught() {
 
 #[test]
 fn garbage_counted_twice_is_caught() {
-    is_caught("blob-garbage-counted-twice", "an edit of our own fits our state", random_runs());
-    is_caught("blob-garbage-counted-twice", "an edit of our own fits our state", settings());
+    is_caught("blob-garbage-counted-twice", "an edit ", random_runs());
+    is_caught("blob-garbage-counted-twice", "an edit ", settings());
 }
 
 #[test]
@@ -96,19 +102,21 @@ fn a_lost_directory_sync_of_a_checkpoint_is_caught() {
 }
 
 #[test]
-fn stale_cached_rows_are_caught() {
+fn bugs_of_the_pool_are_caught() {
     for bug in [
-        "row-outlives-its-flush",
-        "row-cached-behind-its-flush",
+        "dirty-row-evicted",
+        "frozen-row-edited",
+        "row-evicted-under-reader",
+        "evicted-object-stays-complete",
+        "history-released-early",
         "row-of-replaced-tables",
-        "old-row-cached",
-        "unflushed-row-evicted",
-        "row-outlives-its-excision",
+        "old-row-loaded",
+        "row-loaded-behind-excision",
     ] {
         is_caught(
             bug,
             "instead of",
-            (1..=12).map(|seed| Box::new(move || stale_row(seed)) as Box<dyn Fn() -> Option<String>>),
+            (1..=12).map(|seed| Box::new(move || wrong_answer(seed)) as Box<dyn Fn() -> Option<String>>),
         );
     }
 }

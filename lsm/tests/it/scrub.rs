@@ -139,22 +139,26 @@ fn scrubbing_keeps_to_its_rate() {
     assert_eq!(world.engine.scrub_metrics().passes, 2);
 }
 
-/// Each part of a table is read once, and found in the cache from then on; what memtables answer asks no table.
+/// Each part of a table is read once, and found in the cache from then on; what the pool answers asks no table.
 #[test]
 fn reads_are_counted_by_what_they_need() {
     let mut world = sim(Faults::default());
     let (tree, _) = world.open().expect("a working disk");
     fill(&tree, 1, 1);
     assert_eq!(world.get(&tree, &key(7), 1), Ok(expected(7, 1)));
-    assert_eq!(tree.metrics().reads, ReadMetrics::default());
+    assert_eq!(tree.metrics().reads, ReadMetrics { dirty_hits: 1, ..ReadMetrics::default() });
     world.run();
-    // What was just flushed is cached.
-    world.engine.cache().resize(0);
-    world.engine.cache().resize(4 << 20);
     assert_eq!(world.get(&tree, &key(7), 1), Ok(expected(7, 1)));
     let (none, missed) = (Lookups::default(), Lookups { hits: 0, misses: 1 });
-    let first =
-        ReadMetrics { points: 1, row_hits: 0, filter: missed, index: missed, data: missed, values: none };
+    let first = ReadMetrics {
+        dirty_hits: 1,
+        points: 1,
+        row_hits: 0,
+        filter: missed,
+        index: missed,
+        data: missed,
+        values: none,
+    };
     assert_eq!(tree.metrics().reads, first);
     for _ in 0..3 {
         assert_eq!(world.get(&tree, &key(7), 1), Ok(expected(7, 1)));
@@ -162,7 +166,15 @@ fn reads_are_counted_by_what_they_need() {
     let found = Lookups { hits: 3, misses: 1 };
     assert_eq!(
         tree.metrics().reads,
-        ReadMetrics { points: 4, row_hits: 0, filter: found, index: found, data: found, values: none }
+        ReadMetrics {
+            dirty_hits: 1,
+            points: 4,
+            row_hits: 0,
+            filter: found,
+            index: found,
+            data: found,
+            values: none
+        }
     );
     // A filter rules out most of what is not there.
     (1_000..1_100).for_each(|number| assert_eq!(world.get(&tree, &key(number), 1), Ok(None)));
@@ -175,7 +187,7 @@ fn reads_are_counted_by_what_they_need() {
 #[test]
 fn a_tree_tells_its_size_and_how_long_it_was_full() {
     let mut world = sim(Faults::default());
-    let options = Options { memtable_bytes_seal: 1, memtable_bytes_max: 1, ..Options::default() };
+    let options = Options { dirty_bytes_seal: 1, dirty_bytes_max: 1, ..Options::default() };
     world.engine = Engine::new(world.disk.clone(), world.tasks.spawner(), Cache::new(4 << 20), options);
     let (tree, _) = world.open().expect("a working disk");
     for index in 1..3 {

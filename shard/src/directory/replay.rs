@@ -21,28 +21,28 @@ pub(crate) const fn fresh<Data>() -> RecoveredGroup<Data> {
     }
 }
 
-/// What a replay may fill: the memtable of a group is sealed at `seal` bytes, so that those of all groups, replayed one
+/// What a replay may fill: the tree of a group is sealed at `seal` bytes, so that those of all groups, replayed one
 /// after another, take half of the budget.
 #[derive(Clone, Copy)]
-pub(crate) struct Memtables<'a> {
+pub(crate) struct DirtyLimits<'a> {
     pub engine: &'a Engine,
     pub seal: usize,
     /// What they may take instead while the disk takes no rows.
     pub replay_bytes_max: usize,
 }
 
-impl Memtables<'_> {
+impl DirtyLimits<'_> {
     /// Whether they take so much that those on their way to tables are waited for: what is applied meanwhile has a quarter of
     /// the budget.
-    fn are_full(self) -> bool {
-        self.engine.memtable_bytes() >= self.engine.memtable_bytes_max() / 4 * 3
+    fn are_reached(self) -> bool {
+        self.engine.dirty_bytes() >= self.engine.dirty_bytes_max() / 4 * 3
     }
 
     /// Lets them take what the disk does not; answers whether that is more than before.
     fn stretch(self) -> bool {
-        let more = self.replay_bytes_max > self.engine.memtable_bytes_max();
+        let more = self.replay_bytes_max > self.engine.dirty_bytes_max();
         if more {
-            self.engine.set_memtable_bytes_max(self.replay_bytes_max);
+            self.engine.set_dirty_bytes_max(self.replay_bytes_max);
         }
         more
     }
@@ -71,8 +71,8 @@ pub(crate) async fn replay_all(
     apply: &mut Apply,
     entries: impl Iterator<Item = &pinion_wal::Entry>,
 ) -> Result<(), Stuck> {
-    let memtables = Memtables { engine, seal: engine.memtable_bytes_max() / 4, replay_bytes_max: 0 };
-    replay(disk, apply, entries, memtables).await
+    let limits = DirtyLimits { engine, seal: engine.dirty_bytes_max() / 4, replay_bytes_max: 0 };
+    replay(disk, apply, entries, limits).await
 }
 
 /// Applies the entries behind the rows, and waits until that is done.
@@ -80,29 +80,29 @@ pub(crate) async fn replay(
     disk: &Disk,
     apply: &mut Apply,
     entries: impl Iterator<Item = &pinion_wal::Entry>,
-    memtables: Memtables<'_>,
+    limits: DirtyLimits<'_>,
 ) -> Result<(), Stuck> {
     let mut behind = entries.peekable();
     let mut nobody = |_: ReplyTo, _: pinion_state::Reply<'_>| {};
     loop {
-        if let Some(poison) = memtables.engine.poisoned() {
+        if let Some(poison) = limits.engine.poisoned() {
             return Err(Stuck::Poisoned(poison));
         }
         let flush = apply.tree().flush_state();
-        if flush == FlushState::Idle && apply.tree().active_bytes() >= memtables.seal {
+        if flush == FlushState::Idle && apply.tree().active_bytes() >= limits.seal {
             apply.request_seal();
         }
-        let full = memtables.are_full();
+        let full = limits.are_reached();
         // Nobody tells the time while groups are opened: a flush that pauses makes no room.
         if let FlushState::Paused(error) = &flush
             && full
-            && !memtables.stretch()
+            && !limits.stretch()
         {
             return Err(Stuck::Full(error.clone()));
         }
         // A few entries at a time: what is submitted is kept in memory until it is applied.
         while !(full && flush == FlushState::Underway)
-            && apply.submitted_bytes() < REPLAY_BYTES_MAX.min(memtables.seal)
+            && apply.submitted_bytes() < REPLAY_BYTES_MAX.min(limits.seal)
             && let Some(entry) = behind.next()
         {
             let (index, term, data) = (entry.index, entry.term, entry.data.clone());
@@ -131,7 +131,7 @@ pub(crate) async fn replay(
         }
         if behind.peek().is_none() && apply.is_idle() {
             // What stays in memory is little: groups that are replayed later need the room.
-            let little = apply.tree().active_bytes() < memtables.seal;
+            let little = apply.tree().active_bytes() < limits.seal;
             if little || matches!(apply.tree().flush_state(), FlushState::Paused(_)) {
                 return Ok(());
             }
@@ -139,8 +139,8 @@ pub(crate) async fn replay(
         // The flush of another tree may pause while its own makes room.
         if apply.waits_for_room()
             && apply.tree().flush_state() != FlushState::Underway
-            && let Some(error) = memtables.engine.paused()
-            && !memtables.stretch()
+            && let Some(error) = limits.engine.paused()
+            && !limits.stretch()
         {
             return Err(Stuck::Full(error));
         }

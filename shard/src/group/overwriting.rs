@@ -1,9 +1,9 @@
-//! Decides when a write may replace the previous version of its row in the memtable.
+//! Decides when a write may replace the previous version of its row in the pool.
 //!
 //! | reader of old versions | protection |
 //! |---|---|
 //! | a pipelined read, which reads inside an applied entry | nothing is overwritten while a read waits |
-//! | a view or a cursor | the tree overwrites nothing while one holds its memtable |
+//! | a view or a cursor | the tree overwrites no version that one can see |
 //! | a read between the slices of a large write | such a write overwrites nothing |
 //! | a replica read | only leaders overwrite, and a replica refuses a vouch that is older than its history |
 //! | a backup, whose pin arrives after its cut | the lock of the cut keeps all versions so far |

@@ -3,6 +3,7 @@
 //! The caller begins a window, adds the keys of its reads, prefetches their rows, and answers the reads. It must not call anything
 //! else in between. So each group checks its lease, epoch and gate once per window.
 
+use pinion_state::operation::Operation;
 use pinion_state::{Key, PendingRead, Prefetch, Read, Reading, Reply, ReplyError, ReplyTo, Row};
 use pinion_wal::GroupId;
 
@@ -70,13 +71,13 @@ impl Groups {
         Some(())
     }
 
-    /// Adds a key to a window, with the member that is read of it. Returns false if its read would have to wait.
+    /// Adds a key to a window, with the operation that reads its elements. Returns false if its read would have to wait.
     #[inline(always)]
     pub fn add_direct<'a>(
         &mut self,
         (group, epoch): (GroupId, u64),
         database: u8,
-        (key, member): (Key<'a>, Option<&'a [u8]>),
+        (key, operation): (Key<'a>, Option<Operation<'a>>),
         window: &mut Window<'a>,
     ) -> bool {
         let Some((at, visit)) = self.visit(group, epoch) else { return false };
@@ -85,7 +86,7 @@ impl Groups {
             return false;
         }
         let times_ms = [visit.time_ms, visit.latest_ms];
-        let added = window.push_mut(DirectKey { prefetch: Prefetch::of(key, member), at, times_ms });
+        let added = window.push_mut(DirectKey { prefetch: Prefetch::of(key, operation), at, times_ms });
         group.machine.apply.locate(database, &key, &mut added.prefetch);
         true
     }

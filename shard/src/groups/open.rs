@@ -37,7 +37,7 @@ use crate::cluster_view::starts::blocks_found;
 use crate::consensus::node::{Node, Start};
 use crate::consensus::storage::LogPoint;
 use crate::directory::backlog::Backlog;
-use crate::directory::replay::{Memtables, Stuck, fresh, replay};
+use crate::directory::replay::{DirtyLimits, Stuck, fresh, replay};
 use crate::directory::snapshots::remove_leftovers;
 use crate::directory::vacant::{hollow_flush_point, is_vacated, needs_no_tree};
 use crate::directory::{keys, loss};
@@ -111,14 +111,14 @@ impl Groups {
         let vacancies = find_vacancies(&engine, &layout, &recovered).await?;
         ids.retain(|id| !vacancies.has(*id));
         let late = Late::default();
-        let memtable_bytes_max = engine.memtable_bytes_max();
+        let dirty_bytes_max = engine.dirty_bytes_max();
         let opening = Opening {
             disk: &disk,
             layout: &layout,
             spawner: &spawner,
             engine: &engine,
             late: &late,
-            seal: memtable_bytes_max / 2 / ids.len().max(1),
+            seal: dirty_bytes_max / 2 / ids.len().max(1),
             shares: Shares::new(&ids, &engine, &options),
             is_start: true,
             seed,
@@ -174,7 +174,7 @@ impl Groups {
         }
         drop(backlog);
         // A full disk may have kept more in memory.
-        engine.set_memtable_bytes_max(memtable_bytes_max);
+        engine.set_dirty_bytes_max(dirty_bytes_max);
         if concerns_nobody && closed.is_empty() {
             // Every group was found and is whole: what is damaged held nothing that is missing, and keeps no segment.
             let accepted = wal.accept_damage();
@@ -395,7 +395,7 @@ struct Opening<'a> {
     spawner: &'a Spawner,
     engine: &'a Engine,
     late: &'a Late,
-    /// See [`Memtables`].
+    /// See [`DirtyLimits`].
     seal: usize,
     shares: Shares,
     /// Whether a replica may have confirmed a lease a moment ago.
@@ -461,8 +461,8 @@ impl Opening<'_> {
         if lack.is_some() {
             return Ok((ReplicaHealth::Healthy, lack));
         }
-        let memtables =
-            Memtables { engine: self.engine, seal: self.seal, replay_bytes_max: options.replay_bytes_max };
+        let limits =
+            DirtyLimits { engine: self.engine, seal: self.seal, replay_bytes_max: options.replay_bytes_max };
         let is_alone = self.is_alone(id, apply.state(), found);
         let committed = committed(flush_point, found, is_alone);
         let [from, to] =
@@ -470,7 +470,7 @@ impl Opening<'_> {
         let mut rest = &found.entries[from..to];
         let replayed = loop {
             let entries = next_entries(source, id, &mut rest).await?;
-            let replayed = replay(self.disk, apply, entries.iter(), memtables).await;
+            let replayed = replay(self.disk, apply, entries.iter(), limits).await;
             if replayed.is_err() || rest.is_empty() {
                 break replayed;
             }

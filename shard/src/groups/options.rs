@@ -16,9 +16,11 @@ pub struct Options {
     /// Bytes of batches and waiting reads of all groups of the core that may wait or be in flight; more are refused as
     /// overload.
     pub proposal_bytes_max: usize,
-    /// Bytes that memtables may take while the log is replayed and the disk takes no rows, if that is more than their budget:
+    /// Bytes that dirty rows may take while the log is replayed and the disk takes no rows, if that is more than their budget:
     /// what was in memory when the disk became full must fit again, also when other cores held it, or writes that waited for room.
     pub replay_bytes_max: usize,
+    /// A core flushes when a replay of its log would take about this long.
+    pub recovery_target_ms: u64,
     /// Bytes of entries that a start holds when it opens the log. It reads the others in passes of the same size.
     pub recovered_bytes_max: usize,
     /// Bytes of entries that the groups of the core keep in memory, together, for replicas that lack them. When there are more, the
@@ -70,6 +72,7 @@ impl Default for Options {
             append_bytes_max: ENTRY_BYTES_MAX,
             proposal_bytes_max: 128 << 20,
             replay_bytes_max: 0,
+            recovery_target_ms: 10_000,
             recovered_bytes_max: 64 << 20,
             laggard_bytes_max: 64 << 20,
             laggard_entries_max: 1 << 20,

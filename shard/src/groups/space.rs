@@ -1,6 +1,6 @@
-//! Keeps the memtables and the log of a core within their budgets, and passes on requests to free space.
+//! Keeps the dirty rows, the time of a recovery and the log of a core within their budgets, and passes on requests to free space.
 
-use pinion_lsm::Engine;
+use pinion_lsm::{Engine, Tree};
 use pinion_state::limits::REPLY_CACHE_BYTES_MAX;
 use pinion_state::{Apply, FIRST_DATA_GROUP};
 use pinion_wal::{GroupId, Wal};
@@ -8,10 +8,10 @@ use pinion_wal::{GroupId, Wal};
 use super::{Groups, Member, Options};
 use crate::consensus::storage::LogPoint;
 
-/// Below so many bytes a memtable is too small for a table, which costs three syncs and a part in a compaction.
+/// Below so many bytes the dirty rows of a group are too few for a table, which costs three syncs and a part in a compaction.
 const SMALL_BYTES: u64 = 256 << 10;
 
-/// Copies for the sake of such memtables take about this part of the log at most.
+/// Copies for the sake of such groups take about this part of the log at most.
 const REWRITTEN_PART: u64 = 8;
 
 /// A core that is short of space compacts all its trees this often, whether or not keys were deleted.
@@ -27,8 +27,8 @@ pub(super) struct Shares {
 impl Shares {
     pub fn new(replicas: &[GroupId], engine: &Engine, options: &Options) -> Self {
         let count = replicas.iter().filter(|id| **id >= FIRST_DATA_GROUP).count().max(1);
-        // A flush moves the cached replies to the memtable.
-        let reply_bytes = REPLY_CACHE_BYTES_MAX.min(engine.memtable_bytes_max() / 4);
+        // A flush moves the cached replies to the tree.
+        let reply_bytes = REPLY_CACHE_BYTES_MAX.min(engine.dirty_bytes_max() / 4);
         Self { census_bytes: options.census_bytes_max / count, reply_bytes: reply_bytes / count }
     }
 
@@ -95,7 +95,7 @@ impl Member {
 }
 
 impl Groups {
-    /// Asks every group to flush its memtable, at its next entry boundary.
+    /// Asks every group to flush its dirty rows, at its next entry boundary.
     pub fn flush(&mut self) {
         for at in 0..self.members.len() {
             self.members[at].group.flushes_again = self.members[at].group.is_sealing();
@@ -111,7 +111,7 @@ impl Groups {
         }
     }
 
-    /// Makes every replica of this core flush its memtable and compact its whole tree, in the background.
+    /// Makes every replica of this core flush its dirty rows and compact its whole tree, in the background.
     pub fn compact(&mut self) {
         for Member { group, reclamation, .. } in &mut self.members {
             reclamation.request_compaction(group, &mut self.env);
@@ -124,7 +124,7 @@ impl Groups {
         self.members.iter().filter(|member| member.reclamation.is_compacting(&member.group)).count()
     }
 
-    /// Seals memtables that are large or hold the log back, and tells the log what the tables hold.
+    /// Seals trees that have many dirty rows or hold the log back, and tells the log what the tables hold.
     pub(super) fn oversee_space(&mut self) {
         let is_short_of_space = self.env.peers.cluster_view.is_short_of_space();
         if is_short_of_space {
@@ -214,19 +214,27 @@ impl Groups {
             && self.env.wal.retained_bytes() <= wal.retained_bytes_max + wal.segment_bytes
     }
 
-    /// Seals the largest active memtable while those that are not on their way to tables take half of the budget: the
-    /// other half is for what is on its way, and for what comes meanwhile.
+    /// Starts a flush when the writes that none is under way for take half of the budget for dirty rows, or would take
+    /// too long to replay. The other half is for the flush, and for the writes meanwhile.
     fn seal_the_largest(&mut self) {
-        let half = self.env.engine.memtable_bytes_max() / 2;
-        if self.env.engine.memtable_bytes() < half {
-            return;
+        let (engine, target_nanos) = (&self.env.engine, self.env.options.recovery_target_ms * 1_000_000);
+        let half = engine.dirty_bytes_max() / 2;
+        let by_bytes =
+            (engine.dirty_bytes() >= half).then(|| self.largest(half as u64, |it| it.active_bytes() as u64));
+        let by_time = || self.largest(target_nanos, Tree::active_replay_nanos);
+        if let Some(at) =
+            by_bytes.flatten().or_else(|| (engine.replay_nanos() >= target_nanos).then(by_time)?)
+        {
+            self.env.request_seal(&mut self.members[at].group);
         }
-        let grow = self.members.iter().enumerate().filter(|(_, member)| !member.group.is_sealing());
-        let sizes = grow.map(|(at, member)| (member.group.machine.apply.tree().active_bytes(), at));
+    }
+
+    /// The member whose tree has the largest `size`, if the sizes of those that are not sealing add up to `sum_min`.
+    fn largest(&self, sum_min: u64, size: impl Fn(&Tree) -> u64) -> Option<usize> {
+        let growing = self.members.iter().enumerate().filter(|(_, member)| !member.group.is_sealing());
+        let sizes = growing.map(|(at, member)| (size(member.group.machine.apply.tree()), at));
         let (sum, largest) =
             sizes.fold((0, (0, 0)), |(sum, largest), size| (sum + size.0, largest.max(size)));
-        if sum >= half {
-            self.env.request_seal(&mut self.members[largest.1].group);
-        }
+        (sum >= sum_min).then_some(largest.1)
     }
 }

@@ -158,7 +158,7 @@ impl Groups {
             committed: node.committed().0,
             applied: group.machine.applied().index.0,
             has_lease: group.holds_lease(self.env.now.mono),
-            bytes: rows.memtable_bytes as u64 + rows.level_bytes.iter().sum::<u64>() + rows.blob_bytes,
+            bytes: rows.dirty_bytes as u64 + rows.level_bytes.iter().sum::<u64>() + rows.blob_bytes,
             followers: others.filter_map(follower).collect(),
             ..ReplicaStatus::of(configuration)
         }

@@ -10,9 +10,9 @@
 //! |---|---|
 //! | the tree holds a prefix of the log, plus part of at most one command | results depend on the log alone (T12) |
 //! | readers do not see rows above `published` | a large command is written over several runs |
-//! | the memtable is sealed only between commands | a replay must begin exactly where the tables end |
+//! | the tree is sealed only between commands | a replay must begin exactly where the tables end |
 //! | it is sealed within an entry only when memory is full | an entry may write more than fits |
-//! | a command begins to write only while memtables have room | nothing else bounds what an entry writes |
+//! | a command begins to write only while dirty rows have room | nothing else bounds what an entry writes |
 //! | a command begins only while there is room for replies | a dropped reply would lose a popped element |
 //! | each entry is the one after the last | commands are not idempotent |
 
@@ -129,7 +129,7 @@ pub struct Apply {
     /// The commands up to this timestamp are already executed, in the entry after the flush point
     /// at which the tree was opened.
     executed: Option<Timestamp>,
-    /// Bytes that memtables had room for when this run began.
+    /// Bytes that dirty rows had room for when this run began.
     room_bytes: usize,
     /// The bytes of rows and replies after which this run ends. It is 0 while there is no room for replies.
     run_bytes_max: usize,
@@ -337,7 +337,7 @@ impl Apply {
         self.submitted.shrink_to(4 * self.submitted.len().max(1));
     }
 
-    /// Whether commands wait until memtables have reached the disk.
+    /// Whether commands wait until dirty rows have reached the disk.
     #[must_use]
     pub fn waits_for_room(&self) -> bool {
         self.is_starved() && (self.has_entries() || !self.reorder_buffer.is_empty()) && self.halted.is_none()
@@ -412,7 +412,7 @@ impl Apply {
         Ok(())
     }
 
-    /// Asks for the memtable to be sealed at the next entry boundary at which nothing is in flight, or before, when there is
+    /// Asks for the tree to be sealed at the next entry boundary at which nothing is in flight, or before, when there is
     /// no room for what comes until then; [`Apply::run`] does it, and begins no entry until then.
     pub const fn request_seal(&mut self) {
         self.sealing = !self.lacks_rows();
@@ -507,7 +507,7 @@ impl Apply {
         }
     }
 
-    /// Whether there is no room in memtables for what another command may write.
+    /// Whether there is no room among the dirty rows for what another command may write.
     const fn is_starved(&self) -> bool {
         self.store.written_bytes >= self.room_bytes
     }
@@ -544,7 +544,7 @@ impl Apply {
         if !self.sealing || is_begun && !self.is_starved() {
             return;
         }
-        // Decoding may have run ahead of what the memtable holds.
+        // Decoding may have run ahead of what the tree holds.
         let mut state = self.store.state.clone();
         (state.last, state.time_ms) = (self.published, self.published_time_ms);
         state.within_entry = self.published_of > self.applied.0;
@@ -553,7 +553,7 @@ impl Apply {
         self.sealing = false;
     }
 
-    /// The flush point after the last applied entry, with this state. The memtable receives the
+    /// The flush point after the last applied entry, with this state. The tree receives the
     /// cached replies.
     #[inline(never)]
     fn flush_point(&mut self, mut state: State) -> FlushPoint {

@@ -29,16 +29,16 @@ pub struct Workload {
     pub crash_in_recovery: bool,
 }
 
-/// A memtable of so many bytes goes to tables: small ones empty the log, large ones leave everything to its replay.
+/// A tree is flushed at so many dirty bytes. Few empty the log, and many leave everything to its replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemtableBytes(pub usize);
+pub struct SealBytes(pub usize);
 
-const SMALL: MemtableBytes = MemtableBytes(8 << 10);
+const SMALL: SealBytes = SealBytes(8 << 10);
 
 impl Workload {
-    fn options(&self, cores: u16, seed: u64, memtable: MemtableBytes) -> SimOptions {
+    fn options(&self, cores: u16, seed: u64, seal: SealBytes) -> SimOptions {
         let mut options = SimOptions { cores, ..SimOptions::small(self.groups, seed) };
-        options.rows.memtable_bytes_seal = memtable.0;
+        options.rows.dirty_bytes_seal = seal.0;
         options
     }
 }
@@ -93,14 +93,14 @@ pub fn run(workload: &Workload, seed: u64, patterns: &[Pattern], step: u64) -> R
 /// The first broken promise.
 pub fn crash_moves(
     workload: &Workload,
-    memtable: MemtableBytes,
+    seal: SealBytes,
     seed: u64,
     patterns: &[Pattern],
     step: u64,
 ) -> Result<Report, String> {
     let mut report = Report::default();
     let (from, to) = (workload.cores[0], workload.cores[1]);
-    let options = |cores| workload.options(cores, seed, memtable);
+    let options = |cores| workload.options(cores, seed, seal);
     let mut load = Load::new(seed, workload.groups);
     let sim = SimDisk::new(seed, Faults::default());
     let mut node = SimNode::start(sim, options(from)).map_err(|refused| refused.1.to_string())?;
@@ -127,7 +127,7 @@ pub fn crash_moves(
             let cores = if halt % 2 == 0 { vec![from, to] } else { vec![to, from] };
             let next = Workload { cores, ..workload.clone() };
             report.points +=
-                recover(&next, seed ^ halt, memtable, image, &load).map_err(|e| format!("{at}: {e}"))?;
+                recover(&next, seed ^ halt, seal, image, &load).map_err(|e| format!("{at}: {e}"))?;
             if ended {
                 break;
             }
@@ -196,7 +196,7 @@ fn until_halt(
 fn recover(
     workload: &Workload,
     seed: u64,
-    memtable: MemtableBytes,
+    seal: SealBytes,
     image: Image,
     load: &Load,
 ) -> Result<u64, String> {
@@ -206,7 +206,7 @@ fn recover(
         let mut sim = SimDisk::from_image(image, seed, Faults::default());
         sim.halt_after(Some(1 + seed % 97));
         let cores = *workload.cores.last().unwrap_or(&1);
-        let options = workload.options(cores, seed, memtable);
+        let options = workload.options(cores, seed, seal);
         let sim = match SimNode::start(sim, options) {
             Ok(mut node) => {
                 node.run_ready();
@@ -224,7 +224,7 @@ fn recover(
     for (run, &cores) in workload.cores.iter().enumerate() {
         let sim = SimDisk::from_image(image, seed + run as u64, Faults::default());
         let lanes = [8, 1, 4, 2][run % 4];
-        let options = SimOptions { lanes, ..workload.options(cores, seed, memtable) };
+        let options = SimOptions { lanes, ..workload.options(cores, seed, seal) };
         let mut node =
             SimNode::start(sim, options).map_err(|refused| format!("recovery refused: {}", refused.1))?;
         if !node.run_ready() {

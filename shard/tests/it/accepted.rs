@@ -20,10 +20,10 @@ const GROUPS: u32 = 3;
 /// The only group of log 1.
 const LOST: GroupId = GroupId(17);
 
-/// Memtables of this size: with large ones all rows stay in memory and the log.
+/// Trees are flushed at this size. With a large one, all rows stay in memory and the log.
 fn options(seal: usize) -> SimOptions {
     let mut options = SimOptions { cores: 2, ..SimOptions::small(GROUPS, 1) };
-    options.rows.memtable_bytes_seal = seal;
+    options.rows.dirty_bytes_seal = seal;
     options
 }
 

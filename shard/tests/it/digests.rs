@@ -22,7 +22,7 @@ fn start(image: &Image, cores: u16, lanes: u32) -> SimNode {
 fn one_log_gives_one_digest_on_any_lanes_and_cores() {
     for memtable_bytes in [8 << 10, 16 << 20] {
         let mut first = options(1, 4);
-        first.rows.memtable_bytes_seal = memtable_bytes;
+        first.rows.dirty_bytes_seal = memtable_bytes;
         let sim = SimDisk::new(1, Faults::default());
         let mut node = SimNode::start(sim, first).unwrap_or_else(|refused| panic!("{}", refused.1));
         let mut load = Load::new(1, GROUPS);

@@ -329,11 +329,11 @@ fn writes_that_find_no_room_are_refused_in_time() {
     let mut node = fresh();
     assert_eq!(write(&mut node, 1, &[("k", "v")]), ok());
     node.pass(100_000);
-    node.cores()[0].engine().set_memtable_bytes_max(0);
+    node.cores()[0].engine().set_dirty_bytes_max(0);
     node.submit(GROUP, sets(2, &[("k", "w")]));
     sleeps_for(&mut node, 2_500);
     assert_eq!(node.take_reply(to(2, 0)), error(ReplyError::Overloaded));
-    node.cores()[0].engine().set_memtable_bytes_max(1 << 30);
+    node.cores()[0].engine().set_dirty_bytes_max(1 << 30);
     assert_eq!(write(&mut node, 3, &[("k", "x")]), ok());
 }
 
@@ -705,5 +705,5 @@ fn a_flush_that_is_asked_for_during_another_follows_it() {
     assert!(!tree.is_idle() && tree.active_bytes() > 0, "the first is under way, without the second row");
     node.cores_mut()[0].flush();
     node.pass_to(node.now().wall_ms + 100);
-    assert_eq!(tree.memtable_bytes(), 0);
+    assert_eq!(tree.dirty_bytes(), 0);
 }

@@ -12,7 +12,7 @@ const GROUPS: u32 = 3;
 /// Rows that stay in memory and the log: what the tables hold tells of a group too.
 fn options(cores: u16) -> SimOptions {
     let mut options = SimOptions { cores, ..SimOptions::small(GROUPS, 1) };
-    options.rows.memtable_bytes_seal = 1 << 20;
+    options.rows.dirty_bytes_seal = 1 << 20;
     options
 }
 

@@ -6,11 +6,11 @@ mod allocator_model;
 mod cluster;
 mod crash;
 mod digests;
+mod dirty_rows;
 mod groups;
 mod layers;
 mod layout;
 mod lost;
-mod memtables;
 mod operations;
 #[cfg(debug_assertions)]
 mod planted;

@@ -2,7 +2,7 @@
 
 use pinion_io::planted::{assert_caught, plant};
 use pinion_shard_testkit::cluster::{Plan, run as run_cluster};
-use pinion_shard_testkit::crash::{MemtableBytes, Workload, crash_moves, run};
+use pinion_shard_testkit::crash::{SealBytes, Workload, crash_moves, run};
 use pinion_testkit::disk::Pattern;
 
 const SEED: u64 = 1;
@@ -21,7 +21,7 @@ fn crash() -> Result<pinion_shard_testkit::crash::Report, String> {
 }
 
 fn crash_in_moves() -> Result<pinion_shard_testkit::crash::Report, String> {
-    crash_moves(&workload(&[1, 2]), MemtableBytes(1 << 20), SEED, &[Pattern::Nothing], 7)
+    crash_moves(&workload(&[1, 2]), SealBytes(1 << 20), SEED, &[Pattern::Nothing], 7)
 }
 
 fn caught_by(bug: &str, check: impl Fn() -> Result<pinion_shard_testkit::crash::Report, String>) {

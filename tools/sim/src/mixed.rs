@@ -134,9 +134,9 @@ fn start_cluster(seed: u64, rng: &mut fastrand::Rng) -> (Patient, bool) {
     options.shard.linger_ms = reshape::LINGER_MS;
     // Clients that stop reading can fill this.
     options.reply_bytes = (seed % 2 == 1).then_some(1 << 20);
-    // Tables without space stop a core only once its memtables are full.
-    options.rows.memtable_bytes_max = 1 << 20;
-    (options.rows.memtable_bytes_seal, options.rows.table_bytes) = (32 << 10, 32 << 10);
+    // Tables without space stop a core only once its budget for dirty rows is used up.
+    options.rows.dirty_bytes_max = 1 << 20;
+    (options.rows.dirty_bytes_seal, options.rows.table_bytes) = (32 << 10, 32 << 10);
     if nodes >= 5 && rng.bool() {
         options.placement = vec![VoterSet(0b00111), VoterSet(0b11001)];
     }

@@ -7,7 +7,7 @@ use pinion_io::Mono;
 use pinion_io::crypto::Keys;
 use pinion_io::disk::{Disk, run_until};
 use pinion_io::task::Tasks;
-use pinion_lsm::{Cache, Engine};
+use pinion_lsm::Cache;
 use pinion_runtime::{Inbox, Machine, Outbox};
 use pinion_server::turn::{Core, Settings};
 use pinion_server_testkit::{NodeOptions, SimHost, SimTicks, World};
@@ -69,7 +69,7 @@ impl Machine for TimedCore {
     }
 }
 
-/// Opens real nodes with small segments and memtables, so that little work reaches every corner.
+/// Opens real nodes with small segments and pools, so that little work reaches every corner.
 #[derive(Debug, Default)]
 pub struct RealNode;
 
@@ -149,7 +149,7 @@ fn open_cores(
             layout: layout.clone(),
             disk: disk.clone(),
             spawner: tasks.spawner(),
-            engine: Engine::new(disk.clone(), tasks.spawner(), cache, options.rows.clone()),
+            engine: options.engine(disk.clone(), tasks.spawner(), cache),
             allocator: allocator.clone(),
             cluster_view: cluster_view.clone(),
             seed: options.seed ^ u64::from(core.0) << 32,

@@ -161,7 +161,7 @@ const CHECKS: &[(&str, &str, Judge)] = &[
     ),
     ("swap", "touching swapped-out memory blocks the whole core until the disk has read it", swap),
     ("numa", "memory on another NUMA node takes twice as long to access", numa),
-    ("overcommit", "memory for memtables and the cache is reserved at start and filled later", overcommit),
+    ("overcommit", "memory for the pool and the cache is reserved at start and filled later", overcommit),
 ];
 
 /// Judges everything, in the order of the table.

@@ -310,7 +310,7 @@ impl<'a, G: Ground> Torture<'a, G> {
     }
 }
 
-/// Has the server begin a flush, for the load alone fills no memtable in a life. Answers whether it agreed: its end may come first, and
+/// Has the server begin a flush, for the load alone causes none in a life. Answers whether it agreed: its end may come first, and
 /// other servers do not know the command.
 fn flush(port: u16) -> bool {
     let reply = Client::connect(("127.0.0.1", port), TIMEOUT)

@@ -100,6 +100,13 @@ fn group(value: &Value) -> Option<Group> {
 }
 
 impl CoreStorage {
+    /// The share of the point reads that the pool answered.
+    #[must_use]
+    pub fn pool_hit_ratio(&self) -> Option<f64> {
+        let [dirty, other, reads] = ["dirty_hits", "row_hits", "table_reads"].map(|name| self.figure(name));
+        ratio(dirty + other, dirty + reads)
+    }
+
     /// A number; 0 if the server does not tell it.
     #[must_use]
     pub fn figure(&self, name: &str) -> u64 {

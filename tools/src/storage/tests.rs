@@ -42,6 +42,12 @@ fn a_table_shows_sizes_amplification_and_damage() {
             ("compaction_bytes", 250),
             ("deepest_level_bytes", 80 << 20),
             ("table_reads", 10),
+            ("dirty_hits", 30),
+            ("row_hits", 2),
+            ("resident_bytes", 5 << 20),
+            ("pool_budget_bytes", 64 << 20),
+            ("row_evictions", 1_200),
+            ("recovery_micros", 2_500_000),
             ("data_hits", 9),
             ("data_misses", 3),
             ("blob_files", 4),
@@ -60,7 +66,8 @@ fn a_table_shows_sizes_amplification_and_damage() {
     let text = table(&sample);
     for part in [
         "core 0       tables            rows     bytes\n",
-        "memtables                               3.00M\n",
+        "dirty rows                              3.00M\n",
+        "pool       5.00M resident of 64.00M; hit rate 80.0 %, 1,200 rows evicted; a recovery takes about 2.5 s\n",
         &format!("level 1           5       1,234,567    80.00M  {}\n", "#".repeat(40)),
         &format!("level 0           2           1,000    20.00M  {}\n", "#".repeat(10)),
         "values            4                     8.00M  75.0 % in use\n",

@@ -40,7 +40,7 @@ fn put_core(core: &CoreStorage, largest: u64, out: &mut String) -> std::fmt::Res
     let number = |name| thousands(core.figure(name) as f64);
     let bytes = |name| human(core.figure(name));
     writeln!(out, "core {:<6}{:>8}{:>16}{:>10}", core.figure("core"), "tables", "rows", "bytes")?;
-    writeln!(out, "{:<11}{:>8}{:>16}{:>10}", "memtables", "", "", bytes("memtable_bytes"))?;
+    writeln!(out, "{:<11}{:>8}{:>16}{:>10}", "dirty rows", "", "", bytes("memtable_bytes"))?;
     let deepest = core.levels.iter().rposition(|level| level.tables > 0).map_or(0, |deepest| deepest + 1);
     for (at, level) in core.levels[..deepest].iter().enumerate() {
         let (rows, bar) = (thousands(level.rows as f64), (level.bytes * BAR).div_ceil(largest));
@@ -56,16 +56,17 @@ fn put_core(core: &CoreStorage, largest: u64, out: &mut String) -> std::fmt::Res
     writeln!(out, "amplified  write {write}, space {space}, read {read} blocks per key")?;
     let found: Vec<String> =
         CLASSES.iter().map(|class| format!("{class} {}", percent(core.hit_ratio(class)))).collect();
-    let (used, most) = (bytes("cache_bytes"), bytes("cache_budget_bytes"));
-    writeln!(out, "cache      {used} of {most}; hit rates: {}", found.join(", "))?;
-    if core.figure("cache_row_bytes") > 0 {
-        let (hits, reads) = (number("row_hits"), number("table_reads"));
-        writeln!(
-            out,
-            "           {} of it is the row cache, which answered {hits} of {reads} reads",
-            bytes("cache_row_bytes")
-        )?;
-    }
+    writeln!(
+        out,
+        "pool       {} resident of {}; hit rate {}, {} rows evicted; a recovery takes about {:.1} s",
+        bytes("resident_bytes"),
+        bytes("pool_budget_bytes"),
+        percent(core.pool_hit_ratio()),
+        number("row_evictions"),
+        core.figure("recovery_micros") as f64 / 1e6,
+    )?;
+    let blocks = human(core.figure("cache_bytes").saturating_sub(core.figure("cache_row_bytes")));
+    writeln!(out, "cache      {blocks} of blocks; hit rates: {}", found.join(", "))?;
     writeln!(
         out,
         "work       {} flushes ({}), {} compactions ({}), {} given up; writes were held for {:.1} s, \
@@ -131,6 +132,7 @@ fn core_json(core: &CoreStorage) -> Value {
         "write_amplification": core.write_amplification(),
         "space_amplification": core.space_amplification(),
         "read_amplification": core.read_amplification(),
+        "pool_hit_ratio": core.pool_hit_ratio(),
         "data_hit_ratio": core.hit_ratio("data"),
         "index_hit_ratio": core.hit_ratio("index"),
         "filter_hit_ratio": core.hit_ratio("filter"),

@@ -30,7 +30,7 @@ pub enum Class {
     Client,
     /// Applying committed entries.
     Apply,
-    /// Flushes of memtables: writes wait for them.
+    /// Flushes of dirty rows: writes wait for them.
     Flush,
     /// Compaction, scrubbing, snapshots: what flushes leave of the time, and at least one slice of four.
     Background,

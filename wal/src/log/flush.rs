@@ -547,7 +547,7 @@ impl Wal {
         self.spare_buffers.iter().map(AlignedBuf::capacity).sum()
     }
 
-    /// Above `retained_bytes_max`: the groups that keep the oldest segment. Their owner flushes their memtables and
+    /// Above `retained_bytes_max`: the groups that keep the oldest segment. Their owner flushes their trees and
     /// calls [`Wal::append_first`], or has their entries moved by [`Wal::rewrite`].
     #[must_use]
     pub fn needs_truncation(&self) -> Vec<GroupId> {

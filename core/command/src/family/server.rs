@@ -106,7 +106,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@admin @slow @dangerous",
         group: "server",
         since: "1.0.0",
-        summary: "Starts a memtable flush. Acknowledged writes are already durable",
+        summary: "Starts a flush to the tables. Acknowledged writes are already durable",
         complexity: "One message to each core. The flush runs in the background",
         parse: |_| Ok(Action::Report(Report::Save { says: "OK" })),
         ..EMPTY
@@ -118,7 +118,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@admin @slow @dangerous",
         group: "server",
         since: "1.0.0",
-        summary: "Starts a memtable flush, as SAVE does",
+        summary: "Starts a flush to the tables, as SAVE does",
         complexity: "One message to each core. The flush runs in the background",
         parse: bgsave,
         ..EMPTY
@@ -130,7 +130,7 @@ pub(super) const ROWS: &[Spec] = &[
         categories: "@admin @slow @dangerous",
         group: "server",
         since: "1.0.0",
-        summary: "Starts a memtable flush, as SAVE does",
+        summary: "Starts a flush to the tables, as SAVE does",
         complexity: "One message to each core. The flush runs in the background",
         parse: |_| Ok(Action::Report(Report::Save { says: "Background append only file rewriting started" })),
         ..EMPTY

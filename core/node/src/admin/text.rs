@@ -43,7 +43,7 @@ const REPLICAS: [ShownReplica; 6] = [
     ("group_unapplied_entries", "Committed entries not yet applied on this node", |of| {
         of.committed.saturating_sub(of.applied)
     }),
-    ("group_bytes", "Size of the group's data in memtables and tables", |of| of.bytes),
+    ("group_bytes", "Size of the group's data in dirty rows and tables", |of| of.bytes),
 ];
 
 /// Every counter.
@@ -89,8 +89,8 @@ const COUNTERS: &[Shown] = &[
         "requests_forwarded",
         "Requests forwarded to other cores of this node",
     ),
-    (|of| of.memtable_bytes, Now, "memtable_bytes", "Bytes in memtables"),
-    (|of| of.cache_bytes, Now, "cache_bytes", "Bytes of cached blocks"),
+    (|of| of.memtable_bytes, Now, "memtable_bytes", "Bytes of dirty rows, which no table has yet"),
+    (|of| of.cache_bytes, Now, "cache_bytes", "Bytes of cached blocks and clean rows"),
     (|of| of.log_bytes, Now, "log_bytes", "Bytes of the log that are still needed"),
     (|of| of.proposal_bytes, Now, "proposal_bytes", "Bytes of proposals that are not applied"),
     (|of| of.groups, Now, "groups", "Groups"),

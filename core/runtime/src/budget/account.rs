@@ -3,8 +3,8 @@
 //! The turn reports usage after each iteration. A `follow_` method returns the new limit when the
 //! reservation grew or shrank, and the turn passes that limit to the groups.
 //!
-//! Under `maxmemory`, the memtables and the cache use only a fraction of their reservations. The fraction
-//! makes them fit into what the buffers and the requests leave. Writes are refused only if the requests alone
+//! Under `maxmemory`, the pool uses only a fraction of its reservation. The fraction
+//! makes it fit into what the buffers and the requests leave. Writes are refused only if the requests alone
 //! exceed the limit, because a refusal frees no fixed buffer.
 
 use pinion_io::Mono;
@@ -15,7 +15,7 @@ use super::usage::{Share, Usage};
 
 /// The unit of [`Account::fraction`] is one such part.
 const WHOLE: u64 = 1 << 16;
-/// The memtables and the cache of a core may always use this much together.
+/// The pool of a core may always use this much.
 const ROW_BYTES_MIN: u64 = 12 << 20;
 /// The memory of requests counts in steps of this part of `maxmemory`, so that the limits change rarely.
 const STEP_PART: u64 = 16;
@@ -30,16 +30,15 @@ pub const fn exceeds_maxmemory(maxmemory: u64, used_bytes: u64) -> bool {
 
 /// The reservations of one core. The connections hold those for input and output.
 pub struct Account {
-    cache: Reservation,
-    memtables: Reservation,
+    rows: Reservation,
     proposals: Reservation,
     /// The limit on proposals that the groups were given last.
     proposal_bytes_max: usize,
-    cache_claimant: Claimant,
+    claimant: Claimant,
     cores: u64,
-    /// One core's share of the budgets for memtables and the cache.
+    /// One core's share of the budget for rows.
     row_bytes: u64,
-    /// The part of those two reservations that `maxmemory` leaves usable.
+    /// The part of that reservation that `maxmemory` leaves usable.
     fraction: u64,
     /// This core's part of the memory that no flush or eviction frees.
     share: Share,
@@ -52,13 +51,12 @@ pub struct Account {
 impl Account {
     pub fn new(core: CoreId, cores: u16, budgets: &Budgets, usage: &Usage) -> Self {
         Self {
-            cache: budgets.cache.reservation(),
-            memtables: budgets.memtables.reservation(),
+            rows: budgets.rows.reservation(),
             proposals: budgets.proposals.reservation(),
             proposal_bytes_max: budgets.proposals.reservation().bytes(),
-            cache_claimant: Claimant::new(&budgets.cache_shares, core),
+            claimant: Claimant::new(&budgets.row_shares, core),
             cores: cores.into(),
-            row_bytes: budgets.memtables.fair_bytes() + budgets.cache.fair_bytes(),
+            row_bytes: budgets.rows.fair_bytes(),
             fraction: WHOLE,
             share: usage.share(),
             out_of_memory: false,
@@ -67,7 +65,7 @@ impl Account {
     }
 
     /// Compares the usage of the node with `maxmemory`. 0 means no limit. The fixed buffers take only from the rows.
-    /// Returns whether the limits of the memtables and the cache have changed.
+    /// Returns whether the limit of the pool has changed.
     #[inline]
     pub fn follow_maxmemory(&mut self, maxmemory: u64, buffer_bytes: u64) -> bool {
         let mut fraction = WHOLE;
@@ -76,7 +74,7 @@ impl Account {
             let (used_bytes, step_bytes) = (self.share.of_all(), maxmemory.div_ceil(STEP_PART));
             self.out_of_memory = exceeds_maxmemory(maxmemory, used_bytes);
             let left_bytes = maxmemory.saturating_sub(buffer_bytes + used_bytes / step_bytes * step_bytes);
-            // The last quarter covers one step, and memtables that exceed their limit before a flush.
+            // The last quarter covers one step, and a pool that exceeds its limit before a flush.
             let row_bytes = (left_bytes / 4 * 3 / self.cores).max(ROW_BYTES_MIN);
             if row_bytes < self.row_bytes {
                 fraction = (row_bytes * WHOLE / self.row_bytes).max(1);
@@ -85,14 +83,9 @@ impl Account {
         std::mem::replace(&mut self.fraction, fraction) != fraction
     }
 
-    /// The limit of this core's memtables.
-    pub const fn memtable_bytes_max(&self) -> usize {
-        (self.memtables.bytes() as u64 * self.fraction / WHOLE) as usize
-    }
-
-    /// The limit of this core's cache.
-    pub const fn cache_bytes_max(&self) -> usize {
-        (self.cache.bytes() as u64 * self.fraction / WHOLE) as usize
+    /// The limit of this core's pool.
+    pub const fn pool_bytes(&self) -> usize {
+        (self.rows.bytes() as u64 * self.fraction / WHOLE) as usize
     }
 
     /// The reservation whose usable part is `bytes`.
@@ -100,20 +93,16 @@ impl Account {
         if self.fraction == WHOLE { bytes } else { (bytes as u64 * WHOLE).div_ceil(self.fraction) as usize }
     }
 
-    /// Reports the bytes of this core that count against `maxmemory`.
-    pub fn report_usage(&mut self, bytes: usize) {
-        self.share.follow(bytes as u64);
+    /// Reports the bytes of this core that count against `maxmemory`, and its dirty rows.
+    pub fn report_usage(&mut self, bytes: usize, dirty_bytes: usize) {
+        self.share.follow(bytes as u64, dirty_bytes as u64);
     }
 
-    pub fn follow_memtables(&mut self, bytes: usize) -> Option<usize> {
-        // The write throttle starts in the last quarter of the limit. Reserve enough that this
-        // happens only when the node has no memory left.
-        self.memtables.follow(self.reservation_for(bytes / 3 * 4)).then(|| self.memtable_bytes_max())
-    }
-
-    pub fn follow_cache(&mut self, bytes: usize, spared_by_tib: u64, now: Mono) -> Option<usize> {
-        self.cache_claimant.follow(&mut self.cache, spared_by_tib, now);
-        self.cache.follow(self.reservation_for(bytes)).then(|| self.cache_bytes_max())
+    /// `wanted_bytes` is the pool that the core could use.
+    #[inline]
+    pub fn follow_pool(&mut self, wanted_bytes: usize, spared_by_tib: u64, now: Mono) -> Option<usize> {
+        self.claimant.follow(&mut self.rows, spared_by_tib, now);
+        self.rows.follow(self.reservation_for(wanted_bytes)).then(|| self.pool_bytes())
     }
 
     /// While half of the reservation is free, the next turn's writes may use the overdraft. A large
@@ -125,9 +114,9 @@ impl Account {
         (std::mem::replace(&mut self.proposal_bytes_max, limit) != limit).then_some(limit)
     }
 
-    /// When the cache reservation must be reviewed next.
+    /// When the reservation of the pool must be reviewed next.
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.cache_claimant.next_deadline(&self.cache)
+        self.claimant.next_deadline(&self.rows)
     }
 }
 
@@ -143,14 +132,13 @@ mod tests {
         let mut cores = [0, 1].map(|core| Account::new(CoreId(core), 2, &budgets, &usage));
         // Both cores want all they can get. Returns the sum of their limits in MiB.
         let mut settle = |maxmemory_mib: u64, request_mib: usize| {
-            cores[0].report_usage(request_mib * MIB);
+            cores[0].report_usage(request_mib * MIB, 0);
             for turn in 0..200 {
                 let core = &mut cores[turn % 2];
                 core.follow_maxmemory(maxmemory_mib << 20, 16 << 20);
-                core.follow_memtables(core.memtable_bytes_max());
-                core.follow_cache(core.cache_bytes_max(), 0, Mono(0));
+                core.follow_pool(core.pool_bytes(), 0, Mono(0));
             }
-            let bytes: usize = cores.iter().map(|it| it.memtable_bytes_max() + it.cache_bytes_max()).sum();
+            let bytes: usize = cores.iter().map(Account::pool_bytes).sum();
             (bytes.div_ceil(MIB), cores[1].out_of_memory)
         };
         let unlimited = settle(0, 0);

@@ -55,10 +55,8 @@ const COPIES_BYTES: u64 = 32 << 20;
 /// What memory is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
-    /// Blocks of tables.
-    Cache,
-    /// Rows that are not flushed.
-    Memtables,
+    /// Rows, and the cached blocks, indexes and filters of tables.
+    Rows,
     /// Log records on their way to the disk.
     LogBuffers,
     /// Writes accepted and not yet applied.
@@ -73,7 +71,7 @@ pub enum Use {
     Tls,
     /// Entries that other nodes lack, and what is on its way to them.
     Nodes,
-    /// Everything else: the program, its stacks, indexes and filters of tables, what the kernel keeps for us.
+    /// Everything else: the program, its stacks, the directories of tables, what the kernel keeps for us.
     Rest,
 }
 
@@ -93,7 +91,6 @@ impl MemoryBudget {
         let buffers = part(16) / cores / RECEIVE_BUFFER_BYTES;
         let buffers = 1 << buffers.clamp(RECEIVE_BUFFERS_MIN, RECEIVE_BUFFERS_MAX).ilog2();
         let mut lines = vec![
-            (Use::Memtables, part(4)),
             (Use::LogBuffers, part(32)),
             (Use::Proposals, part(16)),
             (Use::ReceiveBuffers, buffers * RECEIVE_BUFFER_BYTES * cores),
@@ -102,39 +99,37 @@ impl MemoryBudget {
             (Use::Rest, part(16)),
         ];
         let used: u64 = lines.iter().map(|(_, bytes)| bytes).sum();
-        lines.insert(0, (Use::Cache, memory_bytes - used));
+        lines.insert(0, (Use::Rows, memory_bytes - used));
         let memory_budget = Self { cores, lines };
         memory_budget.check(memory_bytes);
         memory_budget
     }
 
-    /// Takes memory for TLS from that for cached blocks.
+    /// Takes memory for TLS from that for rows.
     #[must_use]
     pub fn with_tls(self) -> Self {
         self.with(Use::Tls, TLS_PART_OF)
     }
 
-    /// Takes memory for other nodes from that for cached blocks.
+    /// Takes memory for other nodes from that for rows.
     #[must_use]
     pub fn with_nodes(self) -> Self {
         self.with(Use::Nodes, NODES_PART_OF)
     }
 
     /// Reserves memory for the program's code and heaps, and for the copies of writes. If the unassigned rest is too small, it takes up to
-    /// two fifths of the cache, and then up to a quarter of the memtables. Call it last.
+    /// a third of the memory for rows. Call it last.
     #[must_use]
     pub fn with_program(mut self) -> Self {
         // A member keeps them in its memory for other nodes.
         let copies = self.bytes(Use::Proposals).min(COPIES_BYTES).saturating_sub(self.bytes(Use::Nodes));
         let missing = (PROGRAM_BYTES + self.cores * PROGRAM_BYTES_PER_CORE + copies)
             .saturating_sub(self.bytes(Use::Rest));
-        let of_cache = missing.min(self.bytes(Use::Cache) / 5 * 2);
-        let of_memtables = (missing - of_cache).min(self.bytes(Use::Memtables) / 4);
+        let taken = missing.min(self.bytes(Use::Rows) / 3);
         for (line, bytes) in &mut self.lines {
             match line {
-                Use::Cache => *bytes -= of_cache,
-                Use::Memtables => *bytes -= of_memtables,
-                Use::Rest => *bytes += of_cache + of_memtables,
+                Use::Rows => *bytes -= taken,
+                Use::Rest => *bytes += taken,
                 _ => {}
             }
         }
@@ -144,8 +139,8 @@ impl MemoryBudget {
     fn with(mut self, line: Use, part_of: u64) -> Self {
         let memory_bytes: u64 = self.lines.iter().map(|(_, bytes)| bytes).sum();
         let bytes = memory_bytes / part_of / self.cores * self.cores;
-        let cache = self.lines.iter_mut().find(|(line, _)| *line == Use::Cache).expect("it is there");
-        cache.1 -= bytes;
+        let rows = self.lines.iter_mut().find(|(line, _)| *line == Use::Rows).expect("it is there");
+        rows.1 -= bytes;
         self.lines.push((line, bytes));
         self.check(memory_bytes);
         self
@@ -178,11 +173,10 @@ impl MemoryBudget {
     pub fn budgets(&self) -> Budgets {
         let shared = |of| Budget::shared(self.bytes(of), self.cores);
         let transit_bytes = self.bytes(Use::SendBuffers) / TRANSIT_PART_OF;
-        let cache = shared(Use::Cache);
+        let rows = shared(Use::Rows);
         Budgets {
-            cache_shares: Shares::of(&cache, self.cores as usize),
-            cache,
-            memtables: shared(Use::Memtables),
+            row_shares: Shares::of(&rows, self.cores as usize),
+            rows,
             proposals: shared(Use::Proposals).with_overdraft(),
             partial_commands: shared(Use::PartialCommands).with_overdraft(),
             send_buffers: Budget::shared(self.bytes(Use::SendBuffers) - transit_bytes, self.cores)
@@ -211,12 +205,10 @@ impl MemoryBudget {
 /// The budgets that cores reserve in chunks.
 #[derive(Clone, Debug)]
 pub struct Budgets {
-    /// Blocks of tables.
-    pub cache: Budget,
+    /// The pool of rows and cached blocks.
+    pub rows: Budget,
     /// Who has a right to how much of that.
-    pub cache_shares: Shares,
-    /// Rows that are not flushed.
-    pub memtables: Budget,
+    pub row_shares: Shares,
     /// Writes accepted and not yet applied.
     pub proposals: Budget,
     /// Commands that have not arrived whole.
@@ -235,9 +227,8 @@ impl Budgets {
     pub fn fixed(bytes: u64) -> Self {
         let budget = Budget::fixed(bytes);
         Self {
-            cache: budget.clone(),
-            cache_shares: Shares::of(&budget, 1),
-            memtables: budget.clone(),
+            rows: budget.clone(),
+            row_shares: Shares::of(&budget, 1),
             proposals: budget.clone(),
             partial_commands: budget.clone(),
             send_buffers: budget,
@@ -251,9 +242,7 @@ impl Budgets {
 #[derive(Debug)]
 pub struct Reservations {
     /// See [`Budgets`].
-    pub cache: Reservation,
-    /// See [`Budgets`].
-    pub memtables: Reservation,
+    pub rows: Reservation,
     /// See [`Budgets`].
     pub proposals: Reservation,
     /// See [`Budgets`].
@@ -265,8 +254,7 @@ impl Reservations {
     #[must_use]
     pub fn of(budgets: &Budgets) -> Self {
         Self {
-            cache: budgets.cache.reservation(),
-            memtables: budgets.memtables.reservation(),
+            rows: budgets.rows.reservation(),
             proposals: budgets.proposals.reservation(),
             partial_commands: budgets.partial_commands.reservation(),
         }
@@ -278,8 +266,7 @@ impl fmt::Display for MemoryBudget {
         for (index, (line, bytes)) in self.lines.iter().enumerate() {
             let comma = if index == 0 { "" } else { ", " };
             let name = match line {
-                Use::Cache => "cache",
-                Use::Memtables => "memtables",
+                Use::Rows => "pool",
                 Use::LogBuffers => "log buffers",
                 Use::Proposals => "proposals",
                 Use::ReceiveBuffers => "receive buffers",
@@ -304,7 +291,7 @@ mod tests {
     #[test]
     fn a_small_budget_leaves_room_for_the_program() {
         for (mib, cores, rest_mib) in
-            [(128, 1, 34), (256, 1, 71), (512, 1, 88), (512, 2, 104), (2048, 1, 128)]
+            [(128, 1, 34), (256, 1, 70), (512, 1, 88), (512, 2, 104), (2048, 1, 128)]
         {
             let memory_budget = MemoryBudget::divide(mib << 20, cores).with_program();
             memory_budget.check(mib << 20);
@@ -321,13 +308,13 @@ mod tests {
             for memory_bytes in [least, least + 12_345, 4 << 30, 1 << 40] {
                 if memory_bytes >= least {
                     let memory_budget = MemoryBudget::divide(memory_bytes, cores);
-                    assert!(memory_budget.bytes(Use::Cache) > memory_bytes / 4, "{memory_budget}");
+                    assert!(memory_budget.bytes(Use::Rows) > memory_bytes / 2, "{memory_budget}");
                     let memory_budget = memory_budget.with_tls();
-                    assert!(memory_budget.bytes(Use::Cache) > memory_bytes / 8, "{memory_budget}");
+                    assert!(memory_budget.bytes(Use::Rows) > memory_bytes / 8 * 3, "{memory_budget}");
                     // What is received in one turn is opened in it.
                     let received_bytes = memory_budget.bytes(Use::ReceiveBuffers);
                     assert!(memory_budget.bytes(Use::Tls) / 2 >= received_bytes, "{memory_budget}");
-                    assert!(memory_budget.with_nodes().bytes(Use::Cache) > memory_bytes / 64);
+                    assert!(memory_budget.with_nodes().bytes(Use::Rows) > memory_bytes / 4);
                 }
             }
         }

@@ -4,7 +4,7 @@
 //! | subcommand | in Redis | in Pinion |
 //! |---|---|---|
 //! | SLEEP | blocks the server | delays the reply; no other client waits |
-//! | RELOAD, LOADAOF | reloads memory from files | flushes the memtables to tables, where reads find the data |
+//! | RELOAD, LOADAOF | reloads memory from files | flushes the dirty rows to tables |
 //! | SET-ACTIVE-EXPIRE | turns the search for expired keys on or off | the same, on every core |
 //! | OBJECT | a value's address and encoding | the encoding; a value has no address |
 //! | PROTOCOL, ERROR | sample replies | the same |

@@ -20,8 +20,8 @@ pub struct Memory {
     /// Buffers that are there whatever clients do.
     pub buffers: u64,
     /// Rows that are not flushed.
-    pub memtables: u64,
-    /// Blocks of tables that stand on the disk, too.
+    pub dirty: u64,
+    /// Clean rows and cached blocks.
     pub cache: u64,
     /// Writes that wait or are in flight.
     pub proposals: u64,
@@ -44,7 +44,7 @@ impl Memory {
         let process = settings.vitals.figures();
         Self {
             buffers: settings.buffer_bytes,
-            memtables: counters.memtable_bytes,
+            dirty: counters.memtable_bytes,
             cache: counters.cache_bytes,
             proposals: counters.proposal_bytes,
             clients: counters.input_held_bytes + counters.unsent_bytes,
@@ -58,7 +58,7 @@ impl Memory {
     /// All that is accounted for.
     #[must_use]
     pub const fn used(&self) -> u64 {
-        self.buffers + self.memtables + self.cache + self.proposals + self.clients
+        self.buffers + self.dirty + self.cache + self.proposals + self.clients
     }
 
     /// What requests and replies hold. Writes are refused while it exceeds `maxmemory`.
@@ -68,7 +68,7 @@ impl Memory {
     }
 
     const fn rows(&self) -> u64 {
-        self.memtables + self.cache
+        self.dirty + self.cache
     }
 
     fn peak(&self) -> u64 {
@@ -92,7 +92,7 @@ impl Memory {
         add("mem_aof_buffer", self.proposals);
         add("maxmemory", self.limit);
         add("memory_budget", self.budget);
-        add("memtable_bytes", self.memtables);
+        add("memtable_bytes", self.dirty);
         add("cache_bytes", self.cache);
         add("proposal_bytes", self.proposals);
         let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64);
@@ -127,7 +127,7 @@ impl Memory {
             ("functions.caches", 0),
             ("overhead.total", used - rows),
             ("dataset.bytes", rows),
-            ("memtables.bytes", self.memtables),
+            ("memtables.bytes", self.dirty),
             ("cache.bytes", self.cache),
         ];
         let part = |part: u64, of: u64| if of == 0 { 0.0 } else { part as f64 / of as f64 };
@@ -178,11 +178,11 @@ impl Memory {
                 human(self.budget)
             ));
         }
-        if self.budget > 0 && self.memtables > self.budget / 5 {
+        if self.budget > 0 && self.dirty > self.budget / 3 {
             found.push(format!(
                 "Rows that are not on the disk as tables take {}, nearly all that there is for them: writes come faster than the disk \
                  takes them.",
-                human(self.memtables)
+                human(self.dirty)
             ));
         }
         if found.is_empty() {
@@ -200,7 +200,7 @@ mod tests {
 
     const BUSY: Memory = Memory {
         buffers: 1 << 20,
-        memtables: 30 << 20,
+        dirty: 30 << 20,
         cache: 60 << 20,
         proposals: 2 << 20,
         clients: 7 << 20,
@@ -226,13 +226,13 @@ mod tests {
             ),
             (Memory { clients: 60 << 20, ..BUSY }, "Clients hold 60.00M"),
             (Memory { resident: 300 << 20, ..BUSY }, "more than the 256.00M"),
-            (Memory { memtables: 60 << 20, ..BUSY }, "writes come faster"),
+            (Memory { dirty: 90 << 20, ..BUSY }, "writes come faster"),
         ];
         for (memory, expected) in cases {
             let text = memory.doctor();
             assert!(text.contains(expected) && text.lines().count() == 1, "{text}");
         }
-        // The memtables and the cache do not count, because they shrink. Nor do the fixed buffers.
+        // The dirty rows and the cache do not count, because they shrink. Nor do the fixed buffers.
         assert!(Memory { limit: 9 << 20, ..BUSY }.doctor().contains("Nothing about"));
     }
 

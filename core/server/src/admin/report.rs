@@ -3,7 +3,7 @@
 //! Each core is asked through the mesh and answers in its next turn; the core of the connection puts the answers
 //! together. `PINION STAGES` answers, per core, an array of `[stage, "count", n, "sum_ns", n, "p50_ns", n, "p99_ns", n,
 //! "p999_ns", n, "max_ns", n]`, the nine stages in their order and then `total`, which is their exact sum. `PINION FLUSH`
-//! answers when every core has been asked to flush its memtables; they are flushed when INFO shows none of their bytes.
+//! answers when every core has been asked to flush its dirty rows; they are flushed when INFO shows none of their bytes.
 
 use pinion_cluster::exchange::Collector as _;
 use pinion_cluster::exchange::message::{self, Subject};
@@ -361,8 +361,8 @@ pub fn counters(router: &ReplyRouter, owner: &Groups, observer: &Observer, clock
         connections: router.conns.len() as u64,
         unsent_bytes: router.unsent_bytes() as u64,
         retry_bytes: router.flights.retries.bytes() as u64,
-        memtable_bytes: engine.memtable_bytes() as u64,
-        cache_bytes: engine.cache().metrics().used_bytes as u64,
+        memtable_bytes: engine.dirty_bytes() as u64,
+        cache_bytes: engine.cached_bytes() as u64,
         log_bytes: owner.log().retained_bytes(),
         proposal_bytes: owner.proposal_bytes() as u64,
         groups: owner.ids().count() as u64,

@@ -187,11 +187,8 @@ impl Core {
         (database, follows_writes): (u8, bool),
         keys: &mut Window<'a>,
     ) -> bool {
-        let mut member = if let Action::Operation(operation) = action {
-            operation.as_operation().first_member()
-        } else {
-            None
-        };
+        let mut operation =
+            if let Action::Operation(operation) = action { Some(operation.as_operation()) } else { None };
         let mut is_direct = true;
         action.for_each_key(
             #[inline(always)]
@@ -201,7 +198,7 @@ impl Core {
                     && !(follows_writes
                         && self.exchange.round_has_key(key.position().0)
                         && !pinion_io::planted::is("read-misses-open-round"))
-                    && self.owner.add_direct(target, database, (key, member.take()), keys);
+                    && self.owner.add_direct(target, database, (key, operation.take()), keys);
             },
         );
         is_direct && (matches!(action, Action::Keyed(_)) || !keys.last().is_some_and(DirectKey::lags))

@@ -26,7 +26,7 @@ impl Scene {
         let mut options =
             NodeOptions { request_timeout_ms: TIMEOUT_MS, ..NodeOptions::small(1, 3, seed(421)) };
         (options.shard, options.rows) = Default::default();
-        options.rows.memtable_bytes_seal = 256 << 10;
+        options.rows.dirty_bytes_seal = 256 << 10;
         let mut cluster = Cluster::start(vec![options; 3]);
         cluster.run_until(MILLIS, |_| false);
         let tags = [2, 1].map(|node| format!("{{{}}}", keys_led(&mut cluster, node)[0]));

@@ -49,7 +49,7 @@ fn writes_that_no_majority_takes_are_given_up() {
 fn a_full_disk_leaves_no_key_of_a_single_node_locked() {
     for seed in 0..24 {
         let mut options = NodeOptions::small(1 + seed as u16 / 2 % 2, 4, seed);
-        options.rows.memtable_bytes_seal = 8 << 20;
+        options.rows.dirty_bytes_seal = 8 << 20;
         let mut scene = standalone(options);
         set_capacity(&mut scene.cluster, 0, Some(0));
         let writes = WRITES[seed as usize % 2].replace('%', &"x".repeat(10 + 30 * seed as usize));

@@ -10,7 +10,7 @@ use super::*;
 /// key's core has no system group, so it writes nothing by itself.
 fn with_cold_key() -> (Cluster, String) {
     let mut options = NodeOptions { request_timeout_ms: MILLIS, ..NodeOptions::small(2, 6, 720) };
-    options.cache_bytes = 0;
+    (options.cache_bytes, options.clean_bytes) = (0, [0; 3]);
     let mut cluster = Cluster::start(vec![options; 3]);
     cluster.run_until(MILLIS, |_| false);
     let core = cluster.node_mut(1).expect("it runs").machine_mut(1).owner();
@@ -93,8 +93,9 @@ fn a_node_whose_flushes_fail_or_hang_hands_over_and_says_why() {
         let mut cluster = spread(721);
         let (key, client) = (keys_led(&mut cluster, 1).remove(0), cluster.connect(0, 0));
         spoil_tables(&mut cluster, OpKind::Write, fault);
-        for _ in 0..20 {
-            assert_eq!(settled(&mut cluster, client, &format!("SET {key} {}", "x".repeat(3_000))), "+OK\r\n");
+        for number in 0..20 {
+            let command = format!("SET {{{key}}}{number} {}", "x".repeat(3_000));
+            assert_eq!(settled(&mut cluster, client, &command), "+OK\r\n");
             cluster.run_until(300, |_| false);
         }
         assert!(!keys_led(&mut cluster, 1).contains(&key), "{fault:?}");

@@ -22,7 +22,7 @@ fn spoil_tables(scene: &mut Scene, fault: Option<(OpKind, Fault)>) {
 fn small_server() -> Scene {
     let mut options =
         NodeOptions { request_timeout_ms: 3_000, cache_bytes: 0, ..NodeOptions::small(1, 1, seed(551)) };
-    options.rows.memtable_bytes_max = 256 << 10;
+    (options.rows.dirty_bytes_max, options.clean_bytes) = (256 << 10, [0; 3]);
     options.shard.wal.segment_bytes = 1 << 20;
     options.shard.wal.retained_bytes_max = 8 << 20;
     let mut scene = Scene::of(Cluster::standalone(options), Default::default());
@@ -30,7 +30,7 @@ fn small_server() -> Scene {
     scene
 }
 
-/// O10. Each EXPIRE copies the value, so one short entry fills the memtables.
+/// O10. Each EXPIRE copies the value, so one short entry fills the budget for dirty rows.
 #[test]
 fn logged_writes_are_answered_in_time_while_tables_cannot_be_written() {
     for fault in [Fault::NoSpace, Fault::Slow(20_000_000)] {

@@ -29,12 +29,12 @@ fn check(scene: &mut Scene, node: usize, key: &str, members: &str) {
     assert_eq!(scene.ask(node, &format!("ZINTERCARD 2 {key} {key}")), format!(":{MEMBERS}"));
 }
 
-/// The bytes in the memtables of a node.
+/// The dirty bytes of a node.
 fn written_bytes(cluster: &mut Cluster, node: usize) -> usize {
     let groups = groups(cluster, node);
     (16..19)
         .filter_map(|group| groups.machine(pinion_wal::GroupId(group)))
-        .map(|it| it.tree().memtable_bytes())
+        .map(|it| it.tree().dirty_bytes())
         .sum()
 }
 

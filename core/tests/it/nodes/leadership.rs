@@ -113,7 +113,10 @@ fn a_slow_disk_gives_its_leaderships_away() {
 /// S9, O5: where all disks are slow no leader is better than another, and no heartbeat waits for them.
 #[test]
 fn nothing_moves_between_slow_disks() {
-    let mut cluster = spread(104);
+    // A flush would delay the log of one node enough to make it unfit.
+    let options = NodeOptions { rows: Default::default(), ..NodeOptions::small(1, 6, seed(104)) };
+    let mut cluster = Cluster::start(vec![options; 3]);
+    cluster.run_until(2 * MILLIS, |_| false);
     let (keys, client) = (keys_led(&mut cluster, 1), cluster.connect(0, 0));
     (0..3).for_each(|node| slow_disk(&mut cluster, node, 400));
     load(&mut cluster, client, "INCR", &keys[..1], 8_000);

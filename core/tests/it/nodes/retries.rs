@@ -229,7 +229,7 @@ fn a_flush_stores_no_large_reply_that_has_arrived() {
         scene.wait(500);
         let mut stored_bytes = 0;
         for mut cursor in cursors {
-            while let Some(row) = cursor.try_step(false).expect("it holds the memtable").unwrap() {
+            while let Some(row) = cursor.try_step(false).expect("it holds the pool").unwrap() {
                 stored_bytes += row.value.len();
             }
         }

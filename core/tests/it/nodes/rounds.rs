@@ -19,7 +19,7 @@ fn one_core(seed: u64) -> (Cluster, ClusterClient) {
 fn with_cores(cores: u16, seed: u64) -> (Cluster, ClusterClient) {
     let mut options = NodeOptions::small(cores, GROUPS.into(), seed);
     (options.shard, options.rows) = Default::default();
-    options.cache_bytes = 0;
+    (options.cache_bytes, options.clean_bytes) = (0, [0; 3]);
     options.world.receive_bytes_max = 1 << 30;
     options.world.network_micros_max = 0;
     let mut cluster = Cluster::standalone(options);

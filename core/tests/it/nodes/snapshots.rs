@@ -257,7 +257,7 @@ fn a_restore_can_be_interrupted_anywhere() {
         .map(|rows| Vec::from_iter(rows.expect("they are pinned")));
     let chunks: Vec<_> = layers.iter().flat_map(|layer| layer.chunks(100)).collect();
     let mut options = recovery::options(&[]);
-    options.rows.memtable_bytes_seal = 1;
+    options.rows.dirty_bytes_seal = 1;
     let restore = |disk: &mut SimDisk| {
         let mut restore = Restore::open(disk, &options, Bootstrap::alone(ClusterId(9), NodeId(1)), 2)?;
         for chunk in chunks.iter().skip(restore.chunks() as usize) {

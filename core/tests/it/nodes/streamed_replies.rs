@@ -114,11 +114,12 @@ fn each_command_streams_what_it_would_reply_whole() {
 
 /// O1
 #[test]
-fn a_stalled_reply_keeps_its_version_and_no_memtable() {
+fn a_stalled_reply_keeps_its_version_and_no_rows() {
     let (mut scene, expected) = scene_with_hash();
     let client = stall(&mut scene, "HGETALL @1");
     fill(&mut scene, "PING", ", HSET @1 # new");
     scene.ask(1, "PINION FLUSH");
+    groups(&mut scene.cluster, 1).engine().set_pool_bytes(0);
     scene.pass(2_000);
     let cache = groups(&mut scene.cluster, 1).engine().cache();
     assert!(cache.slab().used_bytes() < cache.metrics().used_bytes + (1 << 20));

@@ -6,7 +6,7 @@ use super::wire::{Peer, Value};
 /// What happens to Pinion between two pipelines. The reference server just keeps running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Interruption {
-    /// The memtables are written to tables.
+    /// The dirty rows are written to tables.
     Flush,
     /// A flush, and then a full compaction that runs during the next commands.
     Compact,
@@ -62,7 +62,7 @@ pub(super) fn write_tables(peer: &mut dyn Peer, interruption: Interruption) {
         peer.pause();
         field(&report(peer, "info"), "memtable_bytes:") == 0
     });
-    assert!(is_flushed, "rows stay in the memtables");
+    assert!(is_flushed, "rows stay dirty");
     if interruption == Interruption::Compact {
         assert_eq!(peer.ask(&words("pinion compact")), ok);
     }

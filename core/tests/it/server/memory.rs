@@ -12,7 +12,7 @@ const MEMORY_MIB: u64 = 256;
 const GROUPS_MEMORY_MIB: u64 = 512;
 /// What it may take, in hundredths.
 const ALLOWED_PERCENT: u64 = 110;
-/// Bytes that the writers of small rows write: several times what memtables hold.
+/// Bytes that the writers of small rows write: several times the budget for dirty rows.
 const WRITTEN_BYTES: usize = 200 << 20;
 /// Keys of a mebibyte each, which clients ask for and do not read.
 const LARGE_KEYS: usize = 30;
@@ -460,7 +460,7 @@ fn suspended_replies_hold_no_long_element() {
 
 #[test]
 #[ignore = "long: `.ci/run long-tests` runs it"]
-fn memtables_and_caches_follow_maxmemory_and_writes_go_on() {
+fn the_pool_follows_maxmemory_and_writes_go_on() {
     const LIMIT_BYTES: u64 = 32 << 20;
     let scratch = Scratch::new("maxmemory");
     let Some(cpus) = super::cpus(1) else { return };
@@ -485,7 +485,7 @@ fn memtables_and_caches_follow_maxmemory_and_writes_go_on() {
     };
     assert!(run(&mut client, 1) <= LIMIT_BYTES);
     assert_eq!(client.ask(&["CONFIG", "SET", "maxmemory", "0"]), "OK");
-    assert!(run(&mut client, 128) > LIMIT_BYTES, "the memtables may grow again");
+    assert!(run(&mut client, 128) > LIMIT_BYTES, "the pool may grow again");
     assert_eq!(client.ask(&["CONFIG", "SET", "maxmemory", "32mb"]), "OK");
     super::nodes::eventually(|| used_bytes() <= LIMIT_BYTES);
     let read_all = |client: &mut super::Client| {

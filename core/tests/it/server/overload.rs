@@ -25,7 +25,7 @@ use super::process::{Scratch, Server};
 
 /// An optimized build needs 256 MiB for these loads. This one has more code.
 const MEMORY_MIB: u64 = 320;
-/// Together, these rows are larger than the cache and the memtables.
+/// Together, these rows are larger than the pool.
 const ROWS: usize = 60_000;
 const ROW_BYTES: usize = 3000;
 
@@ -135,7 +135,7 @@ fn spawn(
     }
 }
 
-/// Fills the budgets for replies, incomplete commands, proposals and memtables.
+/// Fills the budgets for replies, incomplete commands, proposals and dirty rows.
 async fn overload_cores(address: SocketAddr) {
     let value = Rc::new(noise(1));
     let writes = spawn((200, 1500), async move |successes| {

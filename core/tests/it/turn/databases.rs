@@ -31,7 +31,7 @@ pub(super) fn repeat(node: &mut Node, client: ClientId, numbers: std::ops::Range
 
 /// Options with tables of ordinary size, for tests with many keys.
 pub fn roomy(cores: u16, groups: u32, seed: u64) -> NodeOptions {
-    let rows = pinion_lsm::Options { memtable_bytes_seal: 1 << 20, ..pinion_lsm::Options::default() };
+    let rows = pinion_lsm::Options { dirty_bytes_seal: 1 << 20, ..pinion_lsm::Options::default() };
     let wal = pinion_wal::Options { segment_bytes: 4 << 20, ..pinion_wal::Options::default() };
     let shard = pinion_shard::Options { wal, ..pinion_shard::Options::default() };
     NodeOptions { rows, shard, ..NodeOptions::small(cores, groups, seed) }

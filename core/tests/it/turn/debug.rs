@@ -126,5 +126,5 @@ fn pinion_help_lists_the_subcommands() {
     let mut host = plain_node(seed(75), 1, 1, World::default(), |_| {});
     let client = host.connect(0);
     let help = call(&mut host, client, "PINION HELP", |reply| reply.ends_with(b"Lists the subcommands.\r\n"));
-    assert!(help.contains("+FLUSH\r\n+    Flush the memtables") && help.contains("+STORAGE\r\n"), "{help}");
+    assert!(help.contains("+FLUSH\r\n+    Flush the dirty rows") && help.contains("+STORAGE\r\n"), "{help}");
 }

@@ -455,7 +455,11 @@ fn replies_to_a_broken_connection_are_dropped() {
         host.vanish(client);
         host.run_until(50, |_| false);
         let other = host.connect(0);
-        expect(&mut host, other, &words("GET key:7"), "$1\r\n1\r\n");
+        // The commands that had arrived have run.
+        let mut has_run =
+            |key| call(&mut host, other, &format!("EXISTS key:{key}"), |it| it.len() == 4) == ":1\r\n";
+        let runs = Vec::from_iter((0..200).map(&mut has_run));
+        assert!(runs[0] && runs.is_sorted_by(|earlier, later| earlier >= later), "seed {seed}: {runs:?}");
         host.machines().for_each(Core::check);
     }
 }

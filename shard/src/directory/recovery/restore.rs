@@ -109,7 +109,7 @@ impl<'a> Restore<'a> {
                 group.tree.put(row, Tree::hash(row), Timestamp(self.chunk.0), cell);
             }
         }
-        if self.workspace.engine.memtable_bytes() >= self.directory.options.rows.memtable_bytes_seal {
+        if self.workspace.engine.dirty_bytes() >= self.directory.options.rows.dirty_bytes_seal {
             self.flush(self.chunk)?;
         }
         Ok(())

@@ -231,7 +231,7 @@ impl Tables<'_> {
                 Err(Stuck::Full(error)) => return Err(error.into()),
                 Err(Stuck::Poisoned(poison)) => return Err(RecoveryError::Tables(self.group, poison.into())),
             }
-            // The memtable may hold a part of that entry. Start again from the tables, and stop before it.
+            // The pool may hold a part of that entry. Start again from the tables, and stop before it.
             self.tree.forget_active();
             self.flushed().await?;
         }
@@ -242,7 +242,7 @@ impl Tables<'_> {
     }
 }
 
-/// Waits until all sealed memtables of a tree are durable.
+/// Waits until all sealed epochs of a tree are durable.
 pub(super) async fn flushed(
     disk: &Disk,
     engine: &Engine,

@@ -2,7 +2,7 @@
 //!
 //! Apply adds up the size of what is deleted, by any means. Each replica looks at that sum every
 //! `reclaim_ms`. If it is a large part of the tables and has stopped growing, the replica flushes its
-//! memtable and compacts its whole tree. So the bytes rewritten are at most about 16 times the bytes deleted.
+//! dirty rows and compacts its whole tree. So the bytes rewritten are at most about 16 times the bytes deleted.
 //! While the disk is short of space, that factor is 256.
 
 use pinion_io::Mono;

@@ -206,7 +206,7 @@ enum Use {
 }
 
 impl Sweeper {
-    /// Under load, a whole pass takes many seconds. It must not keep flushed memtables for that long (O1).
+    /// Under load, a whole pass takes many seconds. It must not keep flushed rows from eviction for that long (O1).
     fn is_done(&self, bytes: usize) -> bool {
         bytes >= PAGE_BYTES_MAX || self.view.pins_flushed_rows()
     }
@@ -343,7 +343,7 @@ mod tests {
 
     /// O1
     #[test]
-    fn a_pass_ends_when_its_memtable_is_flushed() {
+    fn a_pass_ends_when_its_rows_are_flushed() {
         let (disk, mut sim) = (Disk::new(), SimDisk::new(1, Faults::default()));
         let mut tasks = Tasks::new(std::rc::Rc::new(Still));
         let (spawner, snapshot) = (tasks.spawner(), Timestamp(1));

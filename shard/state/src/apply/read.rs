@@ -287,7 +287,7 @@ impl Apply {
         self.state().marks().floor(prefetch.place.database(), prefetch.key.slot(), at)
     }
 
-    /// Passes the live row of a key to `with`. The prefetch must have had no member.
+    /// Passes the live row of a key to `with`.
     #[inline(always)]
     pub fn with_row<R>(
         &self,

@@ -8,7 +8,7 @@
 //! A front command that holds much memory needs the core's turn for large writes. If another group has that, the command
 //! waits and runs again. Only a task holds the turn, so a group that halts or lacks room for rows blocks no other.
 //!
-//! Executing and writing out of order would save the buffering. But the memtable could then be
+//! Executing and writing out of order would save the buffering. But the tree could then be
 //! sealed only with an empty queue, and the size of every write would have to be guessed ahead.
 
 use std::cell::Cell;
@@ -360,7 +360,7 @@ impl Launcher {
                 self.pool.reserve(usize::MAX).taking_turns(&store.spawner, turn),
             );
         }
-        // The command does not begin when the wait ends, because the memtables may be full by then.
+        // The command does not begin when the wait ends, because the budget for dirty rows may be used up by then.
         let spawner = store.spawner.clone();
         Progress::Running(self.start(store, move || async move {
             spawner.end_of_large_write().await;

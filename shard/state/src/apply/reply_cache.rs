@@ -263,7 +263,7 @@ impl ReplyCache {
         }
     }
 
-    /// Moves all replies to the memtable before it is sealed. Returns what its flush point has to
+    /// Moves all replies to the tree before it is sealed. Returns what its flush point has to
     /// store.
     pub fn flush(&mut self, store: &mut Store, at: Timestamp) -> Vec<u8> {
         let mut out = Vec::new();

@@ -471,10 +471,10 @@ impl Store {
         self.reshaped_at = at;
         self.journal.note_flush();
         self.census.borrow_mut().flush(database, at, stays_empty);
-        // Several databases share the memtable and some tables, so this is another upper bound.
+        // Several databases share the dirty rows and some tables, so this is another upper bound.
         let in_tables = Keyspace::flushed_prefixes(database)
             .map(|from| self.tree.table_bytes(KeyRange { from: &from, to: Some(&prefix_end(&from)) }));
-        let stored_bytes = in_tables.iter().sum::<u64>() + self.tree.memtable_bytes() as u64;
+        let stored_bytes = in_tables.iter().sum::<u64>() + self.tree.dirty_bytes() as u64;
         self.garbage.add(stored_bytes.min(self.database_bytes.take(database)), at);
     }
 
@@ -495,10 +495,8 @@ impl Store {
         self.state.digest.add(row, at, cell);
         if self.may_overwrite {
             self.history_start = at;
-            self.tree.overwrite(row, hash, at, cell);
-        } else {
-            self.tree.put(row, hash, at, cell);
         }
+        self.tree.write(row, hash, at, cell, self.may_overwrite);
         let bytes = row.len() + cell.bytes().len();
         self.written_bytes += bytes;
         *self.database_bytes.of(row[1]) += bytes as u64;

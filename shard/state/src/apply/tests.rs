@@ -622,7 +622,7 @@ fn strings_are_compared_wherever_they_are() {
     }
 }
 
-/// A value larger than a chunk of the memtable, and what is written after it.
+/// A value larger than a chunk of the pool, and what is written after it.
 #[test]
 fn a_large_value_disturbs_no_other() {
     let mut replica = Replica::open(1);

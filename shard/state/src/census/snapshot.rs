@@ -17,7 +17,7 @@ const ROW_WORK_BYTES: usize = 1 << 10;
 /// Rows between two offers to let other tasks run.
 const ROWS_PER_PACE: usize = 32;
 
-/// The metadata rows of a group at one timestamp. It pins their memtables and tables.
+/// The metadata rows of a group at one timestamp. It pins their pool and tables.
 pub struct Snapshot {
     view: View,
     at: Timestamp,

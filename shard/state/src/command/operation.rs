@@ -56,8 +56,8 @@ mod varint;
 
 use crate::encoding::key::KeyHashes;
 pub use argument::{Argument, Piece, Sequence};
-pub(crate) use dictionary::entry_name_of;
 use dictionary::is_long;
+pub(crate) use dictionary::{entry_name_front, entry_name_of};
 pub(crate) use divided::changes_pieces;
 use exec::Exec;
 use rkyv::rancor::Fallible;

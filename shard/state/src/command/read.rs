@@ -120,14 +120,14 @@ fn answer_one<'r>(read: &Read<'_>, row: Option<Row<'r>>, time_ms: u64) -> Reply<
     }
 }
 
-/// What a memtable holds of a key beside its bytes: the head of its entry, its slot in the index of points and its place in the
+/// What the pool holds of a key beside its bytes: the head of its entry, its slot in the index of points and its place in the
 /// order.
 const ROW_OVERHEAD_BYTES: usize = 24 + 8 + 12;
 
 /// An estimate of what an element row adds to that: its generation, its position and its flags.
 const ELEMENT_OVERHEAD_BYTES: usize = size_of::<Timestamp>() + 7;
 
-/// Bytes that a row takes in a memtable: its key, its cell, and what stands beside them.
+/// Bytes that a row takes in the pool: its key, its cell, and what stands beside them.
 fn row_bytes(key: &Key<'_>, row: &Row<'_>) -> usize {
     let mut head = Vec::new();
     row.encode_head(&mut head);

@@ -38,6 +38,7 @@ mod remote;
 mod reservation;
 mod row_map;
 mod rows;
+mod scan;
 mod scope;
 mod single_row;
 mod sorter;
@@ -52,7 +53,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use chain::AppendedRows;
 pub(crate) use chunks::Chunks;
-pub(crate) use elements::{Elements, Scan};
+pub(crate) use elements::Elements;
 pub(crate) use events::{Event, expiry_events, single_row_events};
 pub use footprint::Footprint;
 pub(crate) use footprint::GroupKeys;
@@ -69,15 +70,19 @@ pub(crate) use pieces::Pieces;
 pub(crate) use remote::Remote;
 pub(crate) use reservation::{Pool, Reservation};
 pub(crate) use rows::Need;
+pub(crate) use scan::Scan;
 pub use scope::Scope;
 pub(crate) use sorter::Sorter;
 pub(crate) use stack::Changes;
 
 use crate::command::execute::Env;
 use crate::command::operation::Program;
+use crate::encoding::key::is_element;
 use crate::encoding::part::Part;
 use crate::encoding::row::RowError;
-use crate::limits::{ExecLimits, LOGGED_READ_BYTES_MAX, TX_PACE_ROW_BYTES, TX_PACE_ROWS, TX_STACK_ROWS_MAX};
+use crate::limits::{
+    ExecLimits, LOGGED_READ_BYTES_MAX, REPLY_CHUNK_BYTES, TX_PACE_ROW_BYTES, TX_PACE_ROWS, TX_STACK_ROWS_MAX,
+};
 use crate::replicated::records::Update;
 use crate::replicated::{DatabaseMap, FlushMarks};
 pub(crate) use crate::reply::Class;
@@ -443,6 +448,12 @@ impl Tx {
         self.count_reply(before, if let Part::Bulk(value) = part { value.len() } else { 0 })
     }
 
+    /// Makes room for a reply of about this many values and bytes, so that it need not grow in steps.
+    #[inline]
+    pub fn expect_reply(&mut self, values: usize, bytes: usize) {
+        self.reply.reserve((bytes + values * size_of::<u64>()).min(REPLY_CHUNK_BYTES));
+    }
+
     /// Appends a header whose count is not known yet. Pass the result to [`Tx::set_count`].
     pub fn reply_header(&mut self, header: fn(u32) -> Part<'static>) -> Done<Header> {
         self.reply(header(0)).map(|()| Header(Some(self.reply.len())))
@@ -592,7 +603,7 @@ impl Tx {
     fn write_hashed(&mut self, row: &[u8], hash: u64, cell: Option<Vec<u8>>) -> Done {
         let row_bytes = self.limits.row_overhead_bytes + row.len();
         let bytes = row_bytes + cell.as_ref().map_or(0, Vec::len);
-        if let Source::Memory(tree) = &self.source {
+        if let (Source::Memory(tree), false) = (&self.source, is_element(row)) {
             tree.prefetch_slot(hash);
         }
         let replaced =

@@ -84,13 +84,14 @@ impl Keyspace {
 }
 
 /// Whether an encoded key belongs to an element row.
+#[inline]
 pub(crate) fn is_element(encoded: &[u8]) -> bool {
     encoded.first().is_some_and(|kind| kind & ELEMENTS != 0)
 }
 
 /// The common prefix of the element rows of one generation of a key.
 pub fn element_prefix(keyspace: Keyspace, key: &Key<'_>, generation: Timestamp) -> Vec<u8> {
-    key.row(keyspace, RowKind::Metadata).element_prefix(generation)
+    key.row(keyspace, RowKind::Metadata).element(generation, b"").to_vec()
 }
 
 /// The smallest byte string that is greater than all that begin with `prefix`.
@@ -309,17 +310,8 @@ impl RowKey {
         Self(Repr::Inline { len: len as u8, bytes })
     }
 
-    /// What the keys of the element rows begin with, if this is the key of a metadata row.
-    #[inline]
-    pub(crate) fn element_prefix(&self, generation: Timestamp) -> Vec<u8> {
-        let mut prefix = Vec::with_capacity(self.len() + size_of::<Timestamp>());
-        prefix.extend_from_slice(&self[..self.len() - 1]);
-        prefix.extend_from_slice(&generation.0.to_be_bytes());
-        prefix[0] |= ELEMENTS;
-        prefix
-    }
-
     /// The key of an element row of the collection whose metadata row this is.
+    #[inline]
     pub(crate) fn element(&self, generation: Timestamp, name: &[u8]) -> Self {
         let (front, generation) = (&self[..self.len() - 1], generation.0.to_be_bytes());
         let len = front.len() + generation.len() + name.len();
@@ -344,6 +336,12 @@ impl RowKey {
             Repr::Inline { len, bytes } => &bytes[..usize::from(*len)],
             Repr::Heap(bytes) => bytes,
         }
+    }
+}
+
+impl AsRef<[u8]> for RowKey {
+    fn as_ref(&self) -> &[u8] {
+        self
     }
 }
 

@@ -1,7 +1,7 @@
 //! The replicated table that makes a group execute each [identified](Identity) batch at most once (T10).
 //!
 //! A batch is judged when its first command is next to retire, not when it is decoded. The table
-//! therefore never runs ahead of the rows, and a memtable can be sealed between any two commands.
+//! therefore never runs ahead of the rows, and the tree can be sealed between any two commands.
 //!
 //! | invariant | reason |
 //! |---|---|

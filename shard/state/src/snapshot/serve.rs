@@ -54,7 +54,7 @@ fn refusal(state: &State, database: u8, at: Timestamp, since: Option<Timestamp>)
     }
 }
 
-/// Begins to read a page. The future holds the memtables and tables that it needs.
+/// Begins to read a page. The future holds the pool and the tables that it needs.
 fn read_page(
     state: &State,
     tree: &Tree,
@@ -77,7 +77,7 @@ fn read_page(
         (state.marks().clone(), first[1], since.map_or(Timestamp::ZERO, |since| since.plus(1)));
     let view = tree.view(if planted::is("snapshot-reads-newest") { Timestamp::MAX } else { at });
     let range = KeyRange { from: &first, to: Some(&end) };
-    let mut cursor = view.cursor_since(range, oldest).with_tombstones().without_blobs_before(oldest);
+    let mut cursor = view.changes_since(range, oldest);
     let spawner = spawner.clone();
     Ok(async move {
         let (mut rows, mut bytes, mut next) = (Vec::new(), 0, next_group);

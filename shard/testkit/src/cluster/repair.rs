@@ -54,7 +54,7 @@ impl Scene {
             // Snapshots and tables are those that a test brings about.
             place.options.groups_options.laggard_bytes_max = 64 << 20;
             place.options.groups_options.wal.retained_bytes_max = 64 << 20;
-            place.options.rows.memtable_bytes_seal = 1 << 20;
+            place.options.rows.dirty_bytes_seal = 1 << 20;
         }
         Self { history: History::new(seed, cluster.groups.clone()), cluster }
     }

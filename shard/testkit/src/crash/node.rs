@@ -48,7 +48,7 @@ pub struct SimOptions {
 }
 
 impl SimOptions {
-    /// Small segments and memtables, so that little work reaches every corner.
+    /// Small segments and flushes, so that little work reaches every corner.
     #[must_use]
     pub fn small(groups: u32, seed: u64) -> Self {
         Self {
@@ -60,7 +60,7 @@ impl SimOptions {
             lanes: 4,
             seed,
             groups_options: Options { wal: pinion_wal::Options::tiny(), ..Options::default() },
-            rows: pinion_lsm::Options { memtable_bytes_seal: 8 << 10, ..pinion_lsm::Options::default() },
+            rows: pinion_lsm::Options { dirty_bytes_seal: 8 << 10, ..pinion_lsm::Options::default() },
             wall_ms: 1_700_000_000_000,
         }
     }
@@ -137,7 +137,11 @@ impl SimNode {
             let mut cores = Vec::new();
             for core in 0..options.cores {
                 let cache = Cache::new(64 << 10);
-                let engine = Engine::new(disk.clone(), spawner.clone(), cache, options.rows.clone());
+                // Replicas differ in what they keep in memory.
+                let pool_bytes =
+                    [0, 128 << 10, 64 << 20][((options.seed % 3 + options.node.0 % 3) % 3) as usize];
+                let rows = pinion_lsm::Options { pool_bytes, ..options.rows.clone() };
+                let engine = Engine::new(disk.clone(), spawner.clone(), cache, rows);
                 let setup = Setup {
                     core: CoreId(core),
                     layout: layout.clone(),

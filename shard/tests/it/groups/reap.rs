@@ -23,15 +23,15 @@ fn mortals(count: u32, expire: Expire) -> SimNode {
 fn nothing_is_reaped_without_room() {
     let mut node = mortals(1_000, Expire::In(300));
     let engine = node.cores()[0].engine().clone();
-    let (before, room) = (engine.memtable_bytes(), engine.memtable_bytes_max());
-    engine.set_memtable_bytes_max(0);
+    let (before, room) = (engine.dirty_bytes(), engine.dirty_bytes_max());
+    engine.set_dirty_bytes_max(0);
     let entries = node.applied(GROUP);
     node.pass_to(node.now().wall_ms + 5_000);
-    assert!(engine.memtable_bytes() <= before, "{} of {before} bytes", engine.memtable_bytes());
+    assert!(engine.dirty_bytes() <= before, "{} of {before} bytes", engine.dirty_bytes());
     assert!(node.applied(GROUP).0 <= entries.0 + 3, "{} after {entries}", node.applied(GROUP));
     let deadline = node.cores()[0].next_deadline();
     assert!(deadline.is_none_or(|at| at > node.now().mono), "it spins");
-    engine.set_memtable_bytes_max(room);
+    engine.set_dirty_bytes_max(room);
     let before = node.cores()[0].machine(GROUP).expect("it lives here").state().digest;
     node.pass_to(node.now().wall_ms + 5_000);
     assert_ne!(node.cores()[0].machine(GROUP).expect("it lives here").state().digest, before, "reaped");
@@ -95,6 +95,7 @@ fn expired_keys_are_reaped() {
 #[test]
 fn rows_are_swept_only_when_one_may_have_expired() {
     let mut node = mortals(2_000, Expire::In(1_000_000));
+    node.cores()[0].engine().set_pool_bytes(0);
     node.cores_mut()[0].flush();
     node.pass_to(node.now().wall_ms + 5_000);
     let tree = node.cores()[0].machine(GROUP).expect("it lives here").tree().clone();

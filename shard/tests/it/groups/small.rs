@@ -11,7 +11,7 @@ const RETAINED_BYTES: u64 = 1 << 20;
 fn options() -> SimOptions {
     let mut options = SimOptions::small(2, 1);
     options.groups_options.wal.retained_bytes_max = RETAINED_BYTES;
-    options.rows.memtable_bytes_seal = 256 << 10;
+    options.rows.dirty_bytes_seal = 256 << 10;
     options
 }
 

@@ -28,7 +28,7 @@ pub(super) fn run(
     let mut rng = source.scene().rng.fork();
     let mut options = NodeOptions::small(1, rng.u32(1..=3), rng.u64(..));
     options.world.wall_ms = options.world.wall_at(source.now());
-    (options.rows.memtable_bytes_seal, options.rows.table_bytes) = (1 << 20, 1 << 20);
+    (options.rows.dirty_bytes_seal, options.rows.table_bytes) = (1 << 20, 1 << 20);
     let disk = write_disk(&options, chunks, cut).map_err(|error| error.to_string())?;
     let mut cluster = Cluster::start(vec![options]);
     cluster.crash(0, Pattern::Nothing);

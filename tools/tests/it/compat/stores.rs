@@ -95,7 +95,7 @@ pub fn flush(site: &Site) {
             let info = connection.call(&["INFO"]).text().unwrap_or_default();
             if info.contains("\nmemtable_bytes:0\r") { Ok(()) } else { Err(info) }
         };
-        within(WAIT_SECONDS, flushed).expect("the memtables are flushed");
+        within(WAIT_SECONDS, flushed).expect("the dirty rows are flushed");
     }
 }
 

@@ -9,7 +9,7 @@ pub enum Subject {
     Counters,
     /// To forget its stages.
     ResetStages,
-    /// To flush its memtables.
+    /// To flush its dirty rows.
     Flush,
     /// Its counters, with those of every command.
     Tally,

@@ -59,7 +59,7 @@ pub(in crate::family) const MEMORY: &[Spec] = &[
         keys: Some(Keys { first: 2, last: 2, step: 1, flags: "RO", notes: "" }),
         complexity: "One lookup",
         parse: usage,
-        ..row("memory|usage", "Tells about how many bytes a key would take in a memtable")
+        ..row("memory|usage", "Tells about how many bytes a key would take in memory")
     },
 ];
 

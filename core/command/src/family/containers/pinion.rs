@@ -42,7 +42,7 @@ pub(in crate::family) const PINION: &[Spec] = &[
         categories: "@admin @slow @dangerous",
         group: "server",
         since: "0.1.0",
-        summary: "Flush the memtables of every core to tables, in the background",
+        summary: "Flush the dirty rows of every core to tables, in the background",
         complexity: "O(1)",
         parse: |_| Ok(Action::Report(Report::Flush)),
         ..EMPTY

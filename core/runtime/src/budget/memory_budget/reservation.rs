@@ -8,7 +8,7 @@
 //! So the reservations never exceed the budget, and no core starves. A core that is alone under
 //! load may use half of its siblings' shares. Idle chunks return to the pool. When a sibling finds
 //! no free chunk, a core above its share releases one even if it is in use, because a cache is
-//! never idle. Shares are equal, except [those of the cache](super::Shares).
+//! never idle. Shares are equal, except [those of the rows](super::Shares).
 
 use super::overdraft::{Loan, OVERDRAFT_BYTES_MAX, Overdraft};
 use super::pool::Pool;

@@ -1,4 +1,4 @@
-//! Assigns the chunks of the cache to the cores where they save the most disk reads.
+//! Assigns the chunks of the budget for rows to the cores where they save the most disk reads.
 //!
 //! Once per period, each core reports how many reads more memory would have saved it. If that is
 //! over twice the figure of the core with the least need, it takes one chunk of that core's share.

@@ -90,7 +90,7 @@ impl Run {
             let other = match detour {
                 0 => Some("LTRIM absent 0 1".to_owned()),
                 1 => Some(format!("MSET x:{own} 1 y:{own} 1 z:{own} 1")),
-                // Large values fill flushes and memtables.
+                // Large values fill log writes and the budget for dirty rows.
                 _ => (self.rng.u8(..8) == 0)
                     .then(|| format!("SET filler:{detour} {}", "v".repeat(self.rng.usize(1..3_000)))),
             };

@@ -220,8 +220,8 @@ fn random_control(rng: &mut fastrand::Rng) -> BatchBuilder {
 struct Course {
     lanes: u32,
     seed: u64,
-    memtable_bytes_seal: usize,
-    memtable_bytes_max: usize,
+    dirty_bytes_seal: usize,
+    dirty_bytes_max: usize,
     cache_bytes: usize,
     restarts: bool,
 }
@@ -242,8 +242,8 @@ struct Outcome {
 fn run(script: &Script, course: &Course) -> Outcome {
     let mut outcome = Outcome::default();
     let mut rng = fastrand::Rng::with_seed(course.seed);
-    let &Course { memtable_bytes_seal, memtable_bytes_max, .. } = course;
-    let options = || Options { memtable_bytes_seal, memtable_bytes_max, ..Options::default() };
+    let &Course { dirty_bytes_seal, dirty_bytes_max, .. } = course;
+    let options = || Options { dirty_bytes_seal, dirty_bytes_max, ..Options::default() };
     let (disk, sim) = (Disk::new(), SimDisk::new(course.seed, Faults::default()));
     let mut replica = Replica::on(disk, sim, course.lanes, options(), course.cache_bytes);
     let (mut submitted, mut seen, mut answered) = (0usize, Vec::new(), 0);
@@ -407,14 +407,13 @@ fn run_seed(seed: u64) -> Outcome {
     let mut sum = Outcome::default();
     for lanes in [1, 2, 4, 8] {
         for small in [false, true] {
-            let (memtable_bytes_seal, cache_bytes) =
+            let (dirty_bytes_seal, cache_bytes) =
                 if small { (16 << 10, 16 << 10) } else { (64 << 20, 8 << 20) };
-            // So little that many entries do not fit as a whole. Memtables grow in chunks, and one fixed budget
+            // So little that many entries do not fit as a whole. Pools grow in chunks, and one fixed budget
             // can leave just enough room to finish every entry. So the budget varies.
-            let memtable_bytes_max = if small && lanes > 1 { rng.usize(16 << 10..32 << 10) } else { 1 << 30 };
+            let dirty_bytes_max = if small && lanes > 1 { rng.usize(16 << 10..32 << 10) } else { 1 << 30 };
             let (seed, restarts) = (rng.u64(..), small);
-            let course =
-                Course { lanes, seed, memtable_bytes_seal, memtable_bytes_max, cache_bytes, restarts };
+            let course = Course { lanes, seed, dirty_bytes_seal, dirty_bytes_max, cache_bytes, restarts };
             let outcome = run(&script, &course);
             if lanes == 1 {
                 assert_eq!(outcome.overtook, 0, "one lane lets nobody pass");

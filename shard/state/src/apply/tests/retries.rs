@@ -85,8 +85,8 @@ fn a_replay_inside_an_entry_skips_the_same_duplicates() {
     let data: Vec<u8> =
         batches.flat_map(|(base, number)| batch(base, (Role::Writes, number, 1), &commands)).collect();
     let options = pinion_lsm::Options {
-        memtable_bytes_max: 64 << 10,
-        memtable_bytes_seal: 64 << 10,
+        dirty_bytes_max: 64 << 10,
+        dirty_bytes_seal: 64 << 10,
         ..pinion_lsm::Options::default()
     };
     let (disk, sim) = restart(Replica::open(8)).close();

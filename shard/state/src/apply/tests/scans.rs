@@ -46,7 +46,7 @@ fn change(replica: &mut Replica, numbers: impl Iterator<Item = u16>, bytes: Opti
     write(replica, &operation);
 }
 
-/// A hash whose rows and tombstones are in two tables and a memtable.
+/// A hash whose rows and tombstones are in two tables and the pool.
 fn layered(cache_bytes: usize) -> Replica {
     let mut replica = open(cache_bytes);
     change(&mut replica, 0..150, Some(20));

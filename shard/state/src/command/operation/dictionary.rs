@@ -37,6 +37,8 @@ use crate::{Key, KeyType, ReplyError, RowKey};
 const ENTRY_ROW: u8 = 0;
 const INDEX_ROW: u8 = 1;
 const POSITION_BYTES: usize = 6;
+/// About the memory of a resident row besides its field and its value.
+const ROW_OVERHEAD_BYTES: u64 = 64;
 /// All positions are below this.
 pub(super) const POSITIONS: u64 = 1 << (8 * POSITION_BYTES);
 
@@ -63,14 +65,22 @@ pub(crate) fn entry_name_of(field: &[u8]) -> RowKey {
     entry_name(position_of(field), field)
 }
 
+/// The first bytes of that name, which locate it in the pool.
+pub(crate) fn entry_name_front(field: &[u8]) -> [u8; 9] {
+    let [_, _, a, b, c, d, e, f] = position_of(field).to_be_bytes();
+    let byte = |at| field.get(at).copied().unwrap_or(0);
+    [ENTRY_ROW, a, b, c, d, e, f, byte(0), byte(1)]
+}
+
 /// The name of an index row.
-pub(super) fn index_name(index_key: u64, suffix: &[u8]) -> Vec<u8> {
+#[inline]
+pub(super) fn index_name(index_key: u64, suffix: &[u8]) -> RowKey {
     let [a, b, c, d, e, f, g, h] = index_key.to_be_bytes();
-    join([INDEX_ROW, a, b, c, d, e, f, g, h], suffix)
+    RowKey::join(&[INDEX_ROW, a, b, c, d, e, f, g, h], suffix)
 }
 
 /// Splits the cell of an entry row into its index key and its value.
-fn split_cell(cell: &[u8]) -> Result<(Option<u64>, &[u8]), RowError> {
+pub(super) fn split_cell(cell: &[u8]) -> Result<(Option<u64>, &[u8]), RowError> {
     match cell {
         [0, value @ ..] => Some((None, value)),
         [1, rest @ ..] => {
@@ -187,10 +197,8 @@ impl Large {
 
     /// Lets a session fetch the entry rows of some fields side by side.
     pub async fn fetch(&self, tx: &mut Tx, entries: &[Entry]) -> Done {
-        let names = entries
-            .iter()
-            .filter(|entry| !is_long(&entry.field))
-            .map(|entry| entry_name_of(&entry.field).to_vec());
+        let names =
+            entries.iter().filter(|entry| !is_long(&entry.field)).map(|entry| entry_name_of(&entry.field));
         if entries.len() > 1 { Box::pin(tx.fetch_elements(&self.elements, names)).await } else { Ok(()) }
     }
 
@@ -238,7 +246,16 @@ impl Large {
             return Ok(Entries::Inline(b""));
         }
         let scan = tx.scan_range(&self.elements, &entry_name(position, b""), Some(&[INDEX_ROW]), false)?;
-        Ok(Entries::Large { elements: &self.elements, scan, index_key_min })
+        Ok(Entries::Large {
+            elements: &self.elements,
+            scan: scan.loading(self.resident_bytes()),
+            index_key_min,
+        })
+    }
+
+    /// About the memory of all its rows in the pool. A set or a sorted set stores each member twice.
+    pub const fn resident_bytes(&self) -> usize {
+        2 * (self.bytes + self.len * ROW_OVERHEAD_BYTES) as usize
     }
 }
 
@@ -251,7 +268,7 @@ mod tests {
     fn stored_dictionaries_keep_their_encoding() {
         // The XXH3-64 of no bytes is 0x2d06_8005_38d3_94c2.
         assert_eq!(*entry_name(position_of(b""), b"f"), [0, 0x2d, 0x06, 0x80, 0x05, 0x38, 0xd3, b'f']);
-        assert_eq!(index_name(0x0102, b"f"), [1, 0, 0, 0, 0, 0, 0, 1, 2, b'f']);
+        assert_eq!(*index_name(0x0102, b"f"), [1, 0, 0, 0, 0, 0, 0, 1, 2, b'f']);
         assert_eq!(split_cell(b"\0v"), Ok((None, &b"v"[..])));
         assert_eq!(split_cell(b"\x01\x02\x01\0\0\0\0\0\0v"), Ok((Some(0x0102), &b"v"[..])));
         assert!(split_cell(b"\x01short").is_err() && split_cell(b"\x02").is_err());

@@ -180,6 +180,7 @@ async fn hgetall(tx: &mut Tx, HGetAll { key, fields, values }: HGetAll<'_>) -> D
         tx.reply_header(kind)?
     };
     tx.expect_rows(hash.rows())?;
+    tx.expect_reply(2 * hash.rows(), hash.bytes());
     let mut len = 0;
     let reply = |tx: &mut Tx, field: &[u8], value: &[u8]| {
         len += 1;

@@ -267,6 +267,7 @@ async fn lrange(tx: &mut Tx, LRange { key, start, stop }: LRange<'_>) -> Done {
     let list = List::open(tx, key).await?;
     let indexes = span(start, stop, list.len());
     tx.reply(Part::Array(u32::try_from(indexes.len()).unwrap_or(u32::MAX)))?;
+    tx.expect_reply(indexes.len(), indexes.len() * list.size().div_ceil(list.len().max(1)));
     reply_with(tx, &list, indexes).await
 }
 

@@ -2,14 +2,17 @@
 
 mod changes;
 mod combine;
+mod counts;
 mod index;
 mod page;
+mod prefetch;
 mod range;
 mod sample;
 mod score;
 mod storage;
 
 pub use combine::{Aggregate, Combination};
+pub(crate) use prefetch::Descent;
 use range::Listing;
 pub use range::{Limit, Span};
 pub use score::ScoreText;

@@ -1,7 +1,7 @@
 //! Runs a read that hands its reply over in chunks.
 //!
 //! The program is suspended after each chunk, for as long as its client needs. It then holds no view and no cursor,
-//! because those keep memtables in memory.
+//! because those keep flushed rows in memory.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};

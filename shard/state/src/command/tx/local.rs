@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::rc::{Rc, Weak};
 
-use pinion_lsm::{Cell, Cursor, Get, Hint, KeyRange, Timestamp, Tree};
+use pinion_lsm::{Cell, Cursor, Get, Hint, KeyRange, ResidentElements, Timestamp, Tree};
 use pinion_wal::GroupId;
 
 use super::remote::as_fetched;
@@ -50,7 +50,7 @@ pub trait LocalGroups {
 
 /// The rows of a group. No flush or swap applies while a key is locked, so its copies of that state stay current.
 pub struct LentRows {
-    tree: Tree,
+    pub(super) tree: Tree,
     marks: FlushMarks,
     databases: DatabaseMap,
     limits: ExecLimits,
@@ -99,6 +99,12 @@ impl LentRows {
             Get::Absent => with.take()?(None),
             Get::OnDisk(_) => None,
         }
+    }
+
+    /// The resident elements, unless the group stores the database under another id.
+    #[inline]
+    pub(super) fn elements(&self, database: u8) -> Option<ResidentElements> {
+        (self.databases.id_of(database) == database).then(|| self.tree.elements(Timestamp::MAX))
     }
 
     /// Prefetches rows into the CPU's cache. Returns those that are not in memory.

@@ -10,6 +10,7 @@ use super::effects::PackedRows;
 use super::gradual::{STEP_ITEMS, release};
 use super::row_map::RowMap;
 use crate::Keyspace;
+use crate::encoding::key::{PREFIX_BYTES, is_element};
 
 /// A row's new cell, or `None` for a deletion.
 type Write = Option<Vec<u8>>;
@@ -30,6 +31,10 @@ pub(crate) struct Overlay {
     spawner: Option<Spawner>,
     rows: RowMap<Written>,
     has_inherited: bool,
+    /// A filter over the last bytes of the element rows. It spares most reads of other rows their key and its hash.
+    endings: u64,
+    /// A filter over the keys whose elements it has. It spares most scans the sorting of the rows.
+    collections: u64,
     /// The effects of a transaction across groups. Nothing reads them before they are in the tree.
     pub effects: PackedRows,
     /// The databases that the transaction flushes before it writes `rows`. `None` stands for all.
@@ -45,6 +50,20 @@ pub(crate) struct Overlay {
     /// Whether the current job began after other writes. `undo` then reaches back to its start, within the memory
     /// that such a job may reserve.
     is_later_job: bool,
+}
+
+/// One bit for the last four bytes, and all bits if there are fewer.
+#[inline(always)]
+fn ending_bit(bytes: &[u8]) -> u64 {
+    bytes
+        .last_chunk()
+        .map_or(u64::MAX, |&last| 1 << (u32::from_le_bytes(last).wrapping_mul(0x9e37_79b1) >> 26))
+}
+
+/// One bit for the hash of the key, and all bits if the bytes end before that.
+#[inline(always)]
+fn collection_bit(bytes: &[u8]) -> u64 {
+    bytes.get(PREFIX_BYTES - 1).map_or(u64::MAX, |&byte| 1 << (byte % 64))
 }
 
 impl Drop for Overlay {
@@ -68,6 +87,26 @@ impl Overlay {
     #[inline(always)]
     pub(super) fn get(&self, row: &[u8], hash: u64) -> Option<Option<&[u8]>> {
         self.rows.get(row, hash).map(|written| written.cell.as_deref())
+    }
+
+    /// Whether it may have an element row that ends with these bytes.
+    #[inline(always)]
+    pub(super) fn may_have(&self, name: &[u8]) -> bool {
+        self.endings & ending_bit(name) != 0
+    }
+
+    /// Whether it may have a row that begins with the prefix of a collection, or with the empty one.
+    #[inline]
+    pub(super) fn may_have_prefix(&self, prefix: &[u8]) -> bool {
+        prefix.is_empty() || self.collections & collection_bit(prefix) != 0
+    }
+
+    #[inline(always)]
+    fn note(&mut self, row: &[u8]) {
+        if is_element(row) {
+            self.endings |= ending_bit(row);
+            self.collections |= collection_bit(row);
+        }
     }
 
     /// Returns the first write after `from`.
@@ -122,6 +161,7 @@ impl Overlay {
     pub(super) fn inherit(&mut self, row: &[u8], cell: Option<&[u8]>) {
         self.rows.insert(row, Tree::hash(row), Written { cell: cell.map(<[u8]>::to_vec), step: INHERITED });
         self.has_inherited = true;
+        self.note(row);
     }
 
     /// Returns the length of the cell that it replaces, if the row was written before.
@@ -131,6 +171,7 @@ impl Overlay {
 
     #[inline(always)]
     pub(super) fn insert_hashed(&mut self, row: &[u8], hash: u64, cell: Write) -> Option<usize> {
+        self.note(row);
         let earlier = self.rows.insert(row, hash, Written { cell, step: self.step });
         let own = earlier.as_ref().filter(|earlier| earlier.step != INHERITED);
         let bytes = own.map(|earlier| earlier.cell.as_ref().map_or(0, Vec::len));
@@ -244,12 +285,15 @@ impl Overlay {
     /// Prepares it for another transaction. Returns false unless it is empty and has only small buffers.
     #[inline]
     pub(super) fn reset(&mut self) -> bool {
+        (self.endings, self.collections) = (0, 0);
         self.step == 0 && self.flushes.is_empty() && self.effects.is_unused() && self.rows.reset()
     }
 
-    /// The hashes of some rows.
+    /// The hashes of some metadata rows, if it has several rows and no element.
     pub fn few_hashes(&self) -> impl Iterator<Item = u64> {
-        self.rows.few_hashes()
+        let hashes = self.rows.few_hashes();
+        let count = if hashes.len() > 1 && self.collections == 0 { hashes.len() } else { 0 };
+        hashes.take(count)
     }
 
     pub fn is_empty(&self) -> bool {

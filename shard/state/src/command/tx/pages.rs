@@ -26,7 +26,7 @@ pub(super) struct Pages {
 
 impl Pages {
     pub fn new(remote: &Remote, from: &[u8], to: &[u8]) -> Self {
-        // A cursor would keep its memtables alive for the whole of a long command.
+        // A cursor would keep flushed rows in memory for the whole of a long command.
         let cursor =
             remote.loan_of(from).filter(|_| remote.has_spilled.is_none()).map(|rows| rows.cursor(from, to));
         Self {

@@ -153,7 +153,7 @@ impl<V> RowMap<V> {
         &self.sorted
     }
 
-    pub fn few_hashes(&self) -> impl Iterator<Item = u64> {
+    pub fn few_hashes(&self) -> impl ExactSizeIterator<Item = u64> {
         self.recent.iter().take(4 * FEW_ROWS).map(|recent| recent.hash)
     }
 

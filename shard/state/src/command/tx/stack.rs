@@ -117,7 +117,9 @@ impl Tx {
         (*written_bytes, *processed_bytes, *element_bytes, *value_bytes, *rows, *draws, *lookups, *removed) =
             Default::default();
         reply.clear();
-        (overlay.reset() && events.capacity() == 0 && reply.capacity() <= SPARE_REPLY_BYTES_MAX)
-            .then_some(self)
+        if reply.capacity() > SPARE_REPLY_BYTES_MAX {
+            *reply = Vec::new();
+        }
+        (overlay.reset() && events.capacity() == 0).then_some(self)
     }
 }

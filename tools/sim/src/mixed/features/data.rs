@@ -24,7 +24,7 @@ pub(super) async fn flush_all(world: &World) -> Outcome {
 
 /// Writes and reads several keys in one pipeline.
 pub(super) async fn pipeline(world: &World, round: u64) -> Outcome {
-    // A full disk shows only once the log or the memtables are full too.
+    // A full disk shows only once the log or the budget for dirty rows is full too.
     let fills = matches!(world.scene().fault, Some(Fault::FullDisk | Fault::FullTables));
     let (mut client, bytes) = (world.connect()?, world.draw(..if fills { 16_000 } else { 300 }) as usize);
     let (value, keys) = (format!("{round:-<bytes$}"), (0..6).map(|key| format!("key:{round}:{key}")));

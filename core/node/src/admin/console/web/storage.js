@@ -24,21 +24,22 @@ async function storage() {
     ...cores.flatMap((core) => core.damages).map((damage) => problem(printable(damage))),
     tiles(
       ['Tables and large values', bytes(stored)],
-      ['Memtables', bytes(total('memtable_bytes'))],
-      ['Cache', bytes(total('cache_bytes'))],
+      ['Rows in memory', bytes(total('resident_bytes'))],
+      ['Pool hit rate', percent(total('dirty_hits', 'row_hits') / total('dirty_hits', 'table_reads'))],
+      ['Estimated recovery', duration(Math.max(...cores.map((core) => core.recovery_micros)) * 1e3)],
       ['Write amplification', times(total('flush_bytes', 'compaction_bytes') / total('flush_bytes'))],
       ['Space amplification', times(stored / total('deepest_level_bytes', 'blob_live_bytes'))],
     ),
     h('div', 'columns',
       card('Levels', null, table(['Level', '>Files', '>Rows', '>Size', ''], [
-        ['memtables', NONE, NONE, ...sized(total('memtable_bytes'), 1)],
+        ['dirty rows', NONE, NONE, ...sized(total('memtable_bytes'), 1)],
         ...levels.map(([files, size, rows], level) => [`level ${level}`, count(files), count(rows), ...sized(size, 0)]),
         ['large values', count(total('blob_files')), NONE, ...sized(total('blob_bytes'), 2)],
       ])),
       card('Largest groups', null, table(['Group', '>Cache hits', '>Tables', ''], groups.map(([group, size, hits, misses]) =>
         [h('b', '', String(group)), percent(hits / (hits + misses)), bytes(size), bar({ share: size / groups[0][1], index: 0 })])))),
     h('div', 'columns',
-      card('Block cache', `budget ${bytes(total('cache_budget_bytes'))}`,
+      card('Block cache', `${bytes(total('cache_bytes') - total('cache_row_bytes'))} of a pool of ${bytes(total('pool_budget_bytes'))}`,
         table(['Blocks', '>Lookups', '>Hits', ''], ['data', 'index', 'filter', 'value'].map((kind) => {
           const lookups = total(`${kind}_hits`, `${kind}_misses`);
           const share = total(`${kind}_hits`) / lookups;
@@ -47,6 +48,7 @@ async function storage() {
       card('Background work', 'since the start', table(['Work', '>Count', '>Amount'], [
         ['flushes', count(total('flushes')), bytes(total('flush_bytes'))],
         ['compactions', count(total('compactions')), bytes(total('compaction_bytes'))],
+        ['row evictions', count(total('row_evictions')), NONE],
         ['scrub passes', count(total('scrub_passes')), bytes(total('scrub_bytes'))],
         ['writes held or slowed', NONE, duration(total('writes_held_micros', 'writes_slowed_micros') * 1e3)],
       ]))),

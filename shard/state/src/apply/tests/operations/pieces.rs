@@ -8,7 +8,7 @@ fn set_bit(offset: u64) -> OperationBuf {
 }
 
 impl Replica {
-    /// The bytes by which 100 operations fill an empty memtable.
+    /// The bytes that 100 operations make dirty, with the versions that they displace.
     fn cost_of(&mut self, base: u64, operation: impl Fn(u64) -> OperationBuf) -> usize {
         self.flush();
         (0..100).for_each(|number| _ = self.operate(base + number, 0, &operation(number)));
@@ -22,8 +22,8 @@ fn a_change_writes_only_the_pieces_that_it_touches() {
         let (mut replica, key) = (Replica::open(4), Key::new(b"k"));
         replica.execute(10, 0, &[set(b"k", &vec![1; len])]);
         replica.operate(20, 0, &set_bit(0));
-        assert!(replica.cost_of(100, |number| set_bit(number * 30_000)) < 300_000);
-        assert!(replica.cost_of(200, |_| wrap(Command::Append { key, value: b"xy" })) < 300_000);
+        assert!(replica.cost_of(100, |number| set_bit(number * 30_000)) < 600_000);
+        assert!(replica.cost_of(200, |_| wrap(Command::Append { key, value: b"xy" })) < 600_000);
         assert_eq!(replica.read_at(&Read::StrLen { key }, 299, 0), int(len as i64 + 200));
     }
 }

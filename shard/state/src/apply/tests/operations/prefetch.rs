@@ -1,15 +1,12 @@
-//! A prefetch affects no reply, so this test checks the row at which it ends.
-
-use pinion_lsm::{Get, OwnedCell};
+//! A prefetch affects no reply, so this test checks the stage at which it ends.
 
 use super::*;
-use crate::apply::Prefetch;
+use crate::apply::prefetch::{Prefetch, Stage};
 use crate::command::operation::set::{SAdd, SIsMember};
 use crate::command::operation::sorted_set::{ZAdd, ZScore};
-use crate::encoding::key::is_element;
 
 #[test]
-fn a_prefetch_ends_at_the_row_of_the_named_member() {
+fn a_prefetch_goes_as_deep_as_its_command() {
     let mut replica = Replica::open(4);
     let names: Vec<_> = (0..400).map(|number| format!("f{number}")).collect();
     let members = || names.iter().map(String::as_bytes);
@@ -21,24 +18,28 @@ fn a_prefetch_ends_at_the_row_of_the_named_member() {
     for (at, write) in (100..).zip([&hset(b"h", 0..400), &sadd, &zadd, &hset(b"small", 0..9)]) {
         replica.operate(at, 0, write);
     }
-    for (operation, member) in [
-        (HGet { key: hash, field: b"f7" }.encode(), Some("f7")),
-        (hset(b"h", 5..9), Some("f5")),
-        (SIsMember { key: set, member: b"f8" }.encode(), Some("f8")),
-        (ZScore { key: sorted, member: b"f9" }.encode(), Some("f9")),
-        (zadd, Some("f0")),
-        (HLen { key: hash }.encode(), None),
-        (HGet { key: small, field: b"f7" }.encode(), None),
+    // The elements of a small pool are in the CPU's cache.
+    replica.execute(200, 0, &[super::set(b"ballast", &vec![1; 9 << 20])]);
+    for (operation, expected) in [
+        (HGet { key: hash, field: b"f7" }.encode(), "member"),
+        (hset(b"h", 5..9), "member"),
+        (SIsMember { key: set, member: b"f8" }.encode(), "member"),
+        (ZScore { key: sorted, member: b"f9" }.encode(), "member"),
+        (zadd, "index"),
+        (HLen { key: hash }.encode(), "head"),
+        (HGet { key: small, field: b"f7" }.encode(), "head"),
     ] {
         let (tree, operation) = (replica.apply.tree(), operation.as_operation());
         let mut prefetch = Prefetch::of_operation(tree, crate::REDIS_KEYSPACE, operation)
             .map(|it| it.0)
             .expect("it names a collection");
         while prefetch.advance(tree) {}
-        let row = &prefetch.place.row;
-        let found = tree.get(row, prefetch.place.hash, Timestamp::MAX, |_, cell| cell.to_owned());
-        assert!(matches!(found, Get::Found(OwnedCell::Inline(_))), "{operation:?}: no such row");
-        assert_eq!(is_element(row), member.is_some(), "{operation:?}");
-        assert!(member.is_none_or(|member| row.ends_with(member.as_bytes())), "{operation:?}");
+        let reached = match prefetch.stage {
+            Stage::AfterHead => "head",
+            Stage::Resident(..) => "member",
+            Stage::Index(..) => "index",
+            _ => "another stage",
+        };
+        assert_eq!(reached, expected, "{operation:?}");
     }
 }

@@ -26,6 +26,7 @@ pub(crate) struct Entry {
 }
 
 /// Iterates over the entries of a dictionary.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each scan an allocation")]
 pub(crate) enum Entries<'d> {
     /// The bytes of an [`Inline`](super::Inline).
     Inline(&'d [u8]),

@@ -31,7 +31,7 @@ pub struct Deadlines {
     is_ceiling_exact: bool,
 }
 
-fn row_name((deadline_ms, position): Mark, field: &[u8]) -> Vec<u8> {
+fn row_name((deadline_ms, position): Mark, field: &[u8]) -> crate::RowKey {
     index_name(deadline_ms, &[&position.to_be_bytes(), field].concat())
 }
 
@@ -183,7 +183,7 @@ mod tests {
     /// Tables contain these bytes, so they must never change.
     #[test]
     fn stored_deadlines_keep_their_encoding() {
-        assert_eq!(row_name((2, 3), b"f"), b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03f");
+        assert_eq!(&row_name((2, 3), b"f")[..], b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03f");
         let deadlines = Deadlines { count: 2, floor: (3, 4), ceiling_ms: 9, is_ceiling_exact: true };
         assert_eq!(deadlines.encode(9), [9, 2, 3, 4, 9, 1].map(u64::to_le_bytes));
         let value = [&[0; 16][..], deadlines.encode(9).as_flattened()].concat();

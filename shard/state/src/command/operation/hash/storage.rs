@@ -80,6 +80,14 @@ impl<'k> Hash<'k> {
         if let Body::Large(large, _) = &self.body { large.len as usize } else { 0 }
     }
 
+    /// About the bytes of all fields and values.
+    pub fn bytes(&self) -> usize {
+        match &self.body {
+            Body::Inline(inline) => inline.bytes().len(),
+            Body::Large(large, _) => large.bytes as usize,
+        }
+    }
+
     /// Whether any field has a deadline, even one that has passed.
     pub const fn has_deadlines(&self) -> bool {
         matches!(&self.body, Body::Large(_, deadlines) if deadlines.count > 0)

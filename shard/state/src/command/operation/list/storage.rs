@@ -70,7 +70,12 @@ impl<F: FnMut(&mut Tx, usize, &[u8]) -> Done<bool>> Visitor<F> {
 
     async fn tree(&mut self, tx: &mut Tx, tree: &Tree, distance: usize) -> Done {
         let (mut path, mut skipped) = tree.seek(tx, self.from, self.wanted.start - distance).await?;
+        let mut prefetched = 0;
         loop {
+            if prefetched == 0 {
+                prefetched = tree.prefetch(tx, &path, self.from, skipped.saturating_add(self.wanted.len()));
+            }
+            prefetched -= 1;
             let leaf = tree.leaf(tx, &path).await?;
             self.chunk(tx, &leaf, self.wanted.start - std::mem::take(&mut skipped))?;
             // A streamed reply may be suspended below for long.
@@ -140,7 +145,7 @@ impl<'k> List<'k> {
     }
 
     /// The stored bytes of all elements.
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         self.buffers[0].size() + self.tree.as_ref().map_or(0, Tree::size) + self.buffers[1].size()
     }
 

@@ -22,6 +22,8 @@ pub(crate) const LEAF_BYTES_MAX: usize = 2048;
 /// A leaf that overflows is cut into pieces of this size. Neighbors that fit in it are merged.
 const PIECE_BYTES_MAX: usize = LEAF_BYTES_MAX * 2 / 3;
 const LINKS_MAX: usize = 32;
+/// A walk prefetches this many leaves together. That changes no result.
+const PREFETCHED_LEAVES: usize = 4;
 
 /// A reference to a node, with the totals of the leaves below it.
 #[derive(Clone, Copy, Default)]
@@ -124,6 +126,22 @@ impl Tree {
     /// Reads the leaf at the end of a path.
     pub async fn leaf(&self, tx: &mut Tx, path: &Path) -> Done<Chunk> {
         self.read_chunk(tx, path.link()).await
+    }
+
+    /// Prefetches the leaf at the end of a path and some after it, for `count` elements. Returns the number of leaves.
+    pub fn prefetch(&self, tx: &Tx, path: &Path, from: End, mut count: usize) -> usize {
+        let Level { links, at, .. } = path.0.last().expect("a path has a level");
+        let nth = |step: usize| links.get(from.choose(Some(at + step), at.checked_sub(step))?);
+        let is_wanted = |link: &&Link| {
+            let left = count.saturating_sub(link.len);
+            std::mem::replace(&mut count, left) > 0
+        };
+        let leaves = (0..PREFETCHED_LEAVES).map_while(nth).take_while(is_wanted).count().max(1);
+        tx.prefetch_elements(
+            &self.rows,
+            (0..leaves).map_while(nth).map(|link| (link.id.to_be_bytes(), link.bytes)),
+        );
+        leaves
     }
 
     /// Finds the element that has `distance` elements between it and one end. Returns the path to its

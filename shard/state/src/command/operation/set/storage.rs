@@ -238,7 +238,11 @@ impl<'k> Set<'k> {
     pub(super) async fn pop(&mut self, tx: &mut Tx) -> Done<Vec<u8>> {
         let rank = tx.random_below(self.len() as u64);
         if let Body::Large(large) = &self.body {
-            tx.prefetch_elements(&large.elements, [&index_name(rank, b""), &index_name(large.len - 1, b"")]);
+            let bytes = (large.bytes / large.len) as usize;
+            tx.prefetch_elements(
+                &large.elements,
+                [rank, large.len - 1].map(|rank| (index_name(rank, b""), bytes)),
+            );
         }
         let member = self.nth(tx, rank).await?;
         match &mut self.body {
@@ -263,7 +267,8 @@ impl<'k> Set<'k> {
     pub fn members(&self, tx: &Tx) -> Done<Members<'_>> {
         let Body::Large(large) = &self.body else { return self.entries(tx, 0).map(Members::from) };
         let [from, to] = [0, large.len].map(|rank| index_name(rank, b""));
-        Ok(Members(Source::Index(&large.elements, tx.scan_range(&large.elements, &from, Some(&to), false)?)))
+        let scan = tx.scan_range(&large.elements, &from, Some(&to), false)?;
+        Ok(Members(Source::Index(&large.elements, scan.loading(large.resident_bytes()))))
     }
 
     /// The members of a large set in the order of positions, from `position` on. A small set always

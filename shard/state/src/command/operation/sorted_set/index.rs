@@ -27,13 +27,14 @@
 
 use std::ops::Range;
 
-use super::page::{Page, is_less, put_varint, take_varint};
+use super::counts::Counts;
+use super::page::{Page, is_less, items_of, put_varint, take_varint};
 use super::score::SCORE_BYTES;
 use crate::command::operation::dictionary::{Name, PREFIX_BYTES, inconsistent};
 use crate::command::tx::{Done, Elements, Tx};
 
-const PAGE_ROW: u8 = 1;
-const COUNTS_ROW: u8 = 2;
+pub(super) const PAGE_ROW: u8 = 1;
+pub(super) const COUNTS_ROW: u8 = 2;
 const ID_BYTES: usize = 6;
 /// A leaf above the first size is split unless it has few keys, and one above the second unless it has one key.
 /// Every write of a member rewrites a leaf.
@@ -44,7 +45,7 @@ const BRANCH_BYTES_MAX: usize = 3_072;
 /// Bytes of the score and the prefix that the keys of a run share. Only such keys are longer.
 const RUN_PREFIX_BYTES: usize = SCORE_BYTES + PREFIX_BYTES;
 
-type Id = [u8; ID_BYTES];
+pub(super) type Id = [u8; ID_BYTES];
 
 pub(super) struct Index {
     elements: Elements,
@@ -65,9 +66,10 @@ pub(super) struct Index {
 #[derive(Default)]
 struct Node {
     id: Id,
+    /// The page of a branch is indexed only when it changes.
     page: Page,
     /// `None` for a leaf.
-    counts: Option<Vec<u64>>,
+    counts: Option<Counts>,
     /// The child through which the path continues.
     child: usize,
     is_page_changed: bool,
@@ -80,7 +82,7 @@ enum Target<'a> {
     Key(&'a [u8]),
 }
 
-fn row_name(kind: u8, [a, b, c, d, e, f]: Id) -> [u8; 1 + ID_BYTES] {
+pub(super) fn row_name(kind: u8, [a, b, c, d, e, f]: Id) -> [u8; 1 + ID_BYTES] {
     [kind, a, b, c, d, e, f]
 }
 
@@ -88,29 +90,30 @@ fn is_in_run(key: &[u8]) -> bool {
     key.len() > RUN_PREFIX_BYTES
 }
 
-fn decode_counts(mut bytes: &[u8], children: usize) -> Option<Vec<u64>> {
-    if children > 0 && bytes.len() == children && bytes.is_ascii() {
-        return Some(bytes.iter().copied().map(u64::from).collect());
-    }
-    let mut counts = Vec::with_capacity(children + 1);
-    while !bytes.is_empty() {
-        counts.push(take_varint(&mut bytes)?);
-    }
-    (children > 0 && counts.len() == children).then_some(counts)
+/// The position and the id of the child to which a key belongs, in the page of a branch.
+#[inline]
+pub(super) fn child_for(branch: &[u8], key: &[u8]) -> Option<(usize, Id)> {
+    let mut children = items_of(branch).map_while(<[u8]>::split_first_chunk).enumerate();
+    let first = children.next()?;
+    let (position, (id, _)) =
+        children.take_while(|(_, (_, separator))| !is_less(key, separator)).last().unwrap_or(first);
+    Some((position, *id))
+}
+
+/// The root's id, the number of ids, the height and the root's counts.
+pub(super) fn split_header(header: &[u8]) -> Option<(Id, u64, usize, &[u8])> {
+    let (&root, mut rest) = header.split_first_chunk()?;
+    Some((root, take_varint(&mut rest)?, take_varint(&mut rest)? as usize, rest))
 }
 
 impl Node {
-    fn counts(&mut self) -> &mut Vec<u64> {
+    fn counts(&mut self) -> &mut Counts {
         self.counts.as_mut().expect("only leaves have no counts")
     }
 
-    fn put_counts(&self, out: &mut Vec<u8>) {
-        let counts = self.counts.as_deref().unwrap_or_default();
-        // The counts of leaves take one byte each.
-        if counts.iter().fold(0, |bits, count| bits | count) < 0x80 {
-            return out.extend(counts.iter().map(|&count| count as u8));
-        }
-        counts.iter().for_each(|&count| put_varint(out, count));
+    /// The number of its keys or children.
+    fn len(&self) -> usize {
+        self.counts.as_ref().map_or(self.page.len(), Counts::len)
     }
 
     fn total(&self) -> u64 {
@@ -118,23 +121,31 @@ impl Node {
     }
 
     fn is_overfull(&self, leaf_members: usize) -> bool {
-        let (len, bytes) = (self.page.len(), self.page.bytes().len());
+        let (len, bytes) = (self.len(), self.page.bytes().len());
         match self.counts {
             None => bytes > LEAF_BYTES_MAX[usize::from(len <= leaf_members)] && len > 1,
             Some(_) => len > CHILDREN_MAX || bytes > BRANCH_BYTES_MAX && len >= 4,
         }
     }
 
-    fn insert_child(&mut self, index: usize, child: &Self, separator: &[u8]) {
-        self.page.insert(index, &[&child.id, separator].concat());
-        self.counts().insert(index, child.total());
+    /// Prepares a branch for a change of its children.
+    fn change_children(&mut self) -> Done {
         (self.is_page_changed, self.are_counts_changed) = (true, true);
+        if self.page.index(ID_BYTES) && self.page.len() == self.len() { Ok(()) } else { Err(inconsistent()) }
+    }
+
+    fn insert_child(&mut self, index: usize, child: &Self, separator: &[u8]) -> Done {
+        self.change_children()?;
+        self.page.insert(index, &[&child.id, separator].concat());
+        self.counts().edit(|all| all.insert(index, child.total()));
+        Ok(())
     }
 
     /// Moves the items from `index` on to a new node. Returns the node and its separator.
     fn split_off(&mut self, index: usize, id: Id) -> (Self, Vec<u8>) {
-        let (page, counts) =
-            (self.page.split_off(index), self.counts.as_mut().map(|all| all.split_off(index)));
+        let page = self.page.split_off(index);
+        let counts =
+            self.counts.as_mut().map(|counts| counts.edit(|all| all.drain(index..).collect::<Counts>()));
         let (last, first) = (self.page.item(index - 1), page.item(0));
         let separator = match counts {
             Some(_) => first[ID_BYTES..].to_vec(),
@@ -164,8 +175,7 @@ impl Index {
 
     /// Opens an index from the header that [`Index::close`] wrote.
     pub fn open(elements: Elements, header: &[u8]) -> Option<Self> {
-        let (&root, mut rest) = header.split_first_chunk()?;
-        let (ids, height) = (take_varint(&mut rest)?, take_varint(&mut rest)? as usize);
+        let (root, ids, height, rest) = split_header(header)?;
         Some(Self { elements, root, ids, height, root_counts: rest.to_vec(), path: Vec::new(), leaf_rank: 0 })
     }
 
@@ -179,7 +189,7 @@ impl Index {
         match self.path.first_mut() {
             None => header.extend_from_slice(&self.root_counts),
             Some(root) => {
-                root.put_counts(&mut header);
+                header.extend_from_slice(root.counts.as_ref().map_or(&[], Counts::bytes));
                 root.are_counts_changed = false;
             }
         }
@@ -195,23 +205,24 @@ impl Index {
     /// Appends a node to the path.
     async fn load(&mut self, tx: &mut Tx, id: Id) -> Done {
         let (depth, mut page, mut counts) = (self.path.len(), None, None);
-        let item_bytes_min = if depth == self.height { SCORE_BYTES } else { ID_BYTES };
-        tx.with_element(&self.elements, &row_name(PAGE_ROW, id), &mut |cell| {
-            page = Page::decode(cell, item_bytes_min)
+        let (is_leaf, [page_row, counts_row]) =
+            (depth == self.height, [PAGE_ROW, COUNTS_ROW].map(|it| row_name(it, id)));
+        tx.with_element(&self.elements, &page_row, &mut |cell| {
+            page = if is_leaf { Page::decode(cell, SCORE_BYTES) } else { Some(Page::unindexed(cell)) }
         })
         .await?;
         let page = page.ok_or_else(inconsistent)?;
-        if depth < self.height {
-            let mut decode = |cell: &[u8]| counts = decode_counts(cell, page.len());
+        if !is_leaf {
+            let mut decode = |cell: &[u8]| counts = Counts::decode(cell.to_vec());
             match depth {
                 0 => decode(&self.root_counts),
-                _ => tx.with_element(&self.elements, &row_name(COUNTS_ROW, id), &mut decode).await?,
+                _ => tx.with_element(&self.elements, &counts_row, &mut decode).await?,
             }
             counts.as_ref().ok_or_else(inconsistent)?;
         }
         // A command that spills reads many leaves in order.
         if depth + 1 == self.height && tx.may_spill() {
-            let leaves = page.items().filter_map(<[u8]>::first_chunk);
+            let leaves = items_of(page.bytes()).filter_map(<[u8]>::first_chunk);
             Box::pin(tx.fetch_elements(&self.elements, leaves.map(|&id| row_name(PAGE_ROW, id)))).await?;
         }
         self.path.push(Node {
@@ -226,10 +237,8 @@ impl Index {
     }
 
     fn write(&self, tx: &mut Tx, node: Node) -> Done {
-        if node.are_counts_changed {
-            let mut cell = Vec::with_capacity(2 * node.page.len());
-            node.put_counts(&mut cell);
-            tx.put_element(&self.elements, &row_name(COUNTS_ROW, node.id), cell)?;
+        if let Some(counts) = node.counts.filter(|_| node.are_counts_changed) {
+            tx.put_element(&self.elements, &row_name(COUNTS_ROW, node.id), counts.into_bytes())?;
         }
         if node.is_page_changed {
             tx.put_element(&self.elements, &row_name(PAGE_ROW, node.id), node.page.into_bytes())?;
@@ -254,19 +263,16 @@ impl Index {
                 self.load(tx, id).await?;
             }
             let Node { page, counts: Some(counts), child, .. } = &mut self.path[depth] else { break };
-            *child = match target {
-                Target::Key(key) => page.count_while(1, |item| !is_less(key, &item[ID_BYTES..])),
-                Target::Rank(wanted) => {
-                    let mut end = rank;
-                    let contains_rank = |count: &u64| {
-                        end += count;
-                        wanted < end
-                    };
-                    counts.iter().position(contains_rank).ok_or_else(inconsistent)?
+            let found = match target {
+                Target::Key(key) => {
+                    child_for(page.bytes(), key).filter(|(position, _)| *position < counts.len())
                 }
+                Target::Rank(wanted) => counts.child_of(wanted - rank).and_then(|position| {
+                    Some((position, *items_of(page.bytes()).nth(position)?.first_chunk()?))
+                }),
             };
-            rank += counts[..*child].iter().sum::<u64>();
-            id = *page.item(*child).first_chunk().expect("items are checked when a page is decoded");
+            (*child, id) = found.ok_or_else(inconsistent)?;
+            rank += counts.sum_before(*child);
         }
         self.leaf_rank = rank;
         Ok(())
@@ -370,8 +376,7 @@ impl Index {
         self.path[self.height].is_page_changed = true;
         for branch in &mut self.path[..self.height] {
             let child = branch.child;
-            let count = &mut branch.counts()[child];
-            *count = count.wrapping_add_signed(delta);
+            branch.counts().add(child, delta);
             branch.are_counts_changed = true;
         }
     }
@@ -383,21 +388,24 @@ impl Index {
         leaf.insert(index, key);
         // Keys that arrive in order, as in a queue, leave full pages.
         let is_last = index + 1 == leaf.len()
-            && self.path[..self.height].iter().all(|branch| branch.child + 1 == branch.page.len());
+            && self.path[..self.height].iter().all(|branch| branch.child + 1 == branch.len());
         self.count_change(1);
         while let Some(mut left) = self.path.pop_if(|node| node.is_overfull(tx.limits().leaf_members)) {
+            if left.counts.is_some() {
+                left.change_children()?;
+            }
             let index = if is_last { left.page.len() - 1 } else { left.page.len() / 2 };
             let (right, separator) = left.split_off(index, self.new_id());
             if self.path.is_empty() {
-                let mut root = Node { id: self.new_id(), counts: Some(Vec::new()), ..Node::default() };
-                root.insert_child(0, &left, b"");
+                let mut root = Node { id: self.new_id(), counts: Some(Counts::default()), ..Node::default() };
+                root.insert_child(0, &left, b"")?;
                 (self.root, self.height) = (root.id, self.height + 1);
                 self.path.push(root);
             }
             let parent = self.path.last_mut().expect("a root was added above");
             let child = parent.child;
-            parent.counts()[child] = left.total();
-            parent.insert_child(child + 1, &right, &separator);
+            parent.counts().edit(|all| all[child] = left.total());
+            parent.insert_child(child + 1, &right, &separator)?;
             self.write(tx, left)?;
             self.write(tx, right)?;
         }
@@ -419,17 +427,17 @@ impl Index {
         self.path[self.height].page.remove((rank - self.leaf_rank) as usize);
         self.count_change(-1);
         while self.path.len() > 1
-            && let Some(empty) = self.path.pop_if(|node| node.page.len() == 0)
+            && let Some(empty) = self.path.pop_if(|node| node.len() == 0)
         {
             tx.delete_element(&self.elements, &row_name(PAGE_ROW, empty.id))?;
             self.delete_counts(tx, &empty)?;
             let parent = self.path.last_mut().expect("the root stays");
             let child = parent.child;
+            parent.change_children()?;
             parent.page.remove(child);
-            parent.counts().remove(child);
-            parent.is_page_changed = true;
+            parent.counts().edit(|all| all.remove(child));
         }
-        while self.height > 0 && self.path[0].page.len() == 1 {
+        while self.height > 0 && self.path[0].len() == 1 {
             self.seek(tx, Target::Rank(0)).await?;
             let old_root = self.path.remove(0);
             tx.delete_element(&self.elements, &row_name(PAGE_ROW, old_root.id))?;

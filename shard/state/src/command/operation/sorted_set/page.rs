@@ -3,7 +3,7 @@
 use crate::operation::varint::{copy_with_room, insert_item};
 pub(super) use crate::operation::varint::{put_varint, take_varint};
 
-#[inline]
+#[inline(always)]
 fn take_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = usize::try_from(take_varint(bytes)?).ok()?;
     bytes.split_off(..len)
@@ -23,30 +23,45 @@ pub(super) fn is_less(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
+/// The items of an encoded page, up to the first malformed one.
+#[inline]
+pub(super) fn items_of(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || take_item(&mut bytes))
+}
+
 #[derive(Default)]
 pub(super) struct Page {
     bytes: Vec<u8>,
-    /// The offset of each item.
-    starts: Vec<usize>,
+    /// The offset of each item, once the page is indexed.
+    starts: Vec<u32>,
 }
 
 impl Page {
     /// Returns `None` unless `bytes` are whole items of at least `item_bytes_min` bytes.
     pub fn decode(bytes: &[u8], item_bytes_min: usize) -> Option<Self> {
-        // The copy comes first, because its cache misses overlap.
-        let bytes = copy_with_room(bytes);
-        let (mut start, mut starts) = (0, Vec::with_capacity(64));
-        while let Some(&len) = bytes.get(start) {
-            starts.push(start);
-            if (item_bytes_min..0x80).contains(&usize::from(len)) {
-                start += 1 + usize::from(len);
-            } else {
-                let mut rest = &bytes[start..];
-                take_item(&mut rest).filter(|item| item.len() >= item_bytes_min)?;
-                start = bytes.len() - rest.len();
+        let mut page = Self::unindexed(bytes);
+        page.index(item_bytes_min).then_some(page)
+    }
+
+    /// A page that offers only its bytes until [`Page::index`] is called.
+    pub fn unindexed(bytes: &[u8]) -> Self {
+        Self { bytes: copy_with_room(bytes), starts: Vec::new() }
+    }
+
+    /// Finds its items. Returns false unless they are whole, and have at least `item_bytes_min` bytes.
+    pub fn index(&mut self, item_bytes_min: usize) -> bool {
+        if !self.starts.is_empty() {
+            return true;
+        }
+        let (mut rest, mut starts) = (&self.bytes[..], Vec::with_capacity(64));
+        while !rest.is_empty() {
+            starts.push((self.bytes.len() - rest.len()) as u32);
+            if take_item(&mut rest).is_none_or(|item| item.len() < item_bytes_min) {
+                return false;
             }
         }
-        (start == bytes.len()).then_some(Self { bytes, starts })
+        self.starts = starts;
+        true
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -62,20 +77,12 @@ impl Page {
     }
 
     #[inline(always)]
-    fn item_at(&self, start: usize) -> &[u8] {
-        match self.bytes[start] {
-            len @ ..0x80 => &self.bytes[start + 1..start + 1 + usize::from(len)],
-            _ => self.long_item_at(start),
-        }
-    }
-
-    #[inline(never)]
-    fn long_item_at(&self, start: usize) -> &[u8] {
-        take_item(&mut &self.bytes[start..]).expect("items are checked when a page is decoded")
+    fn item_at(&self, start: u32) -> &[u8] {
+        take_item(&mut &self.bytes[start as usize..]).expect("items are checked when a page is indexed")
     }
 
     fn start(&self, index: usize) -> usize {
-        self.starts.get(index).copied().unwrap_or(self.bytes.len())
+        self.starts.get(index).map_or(self.bytes.len(), |&start| start as usize)
     }
 
     pub fn item(&self, index: usize) -> &[u8] {
@@ -86,33 +93,28 @@ impl Page {
         self.starts.iter().map(|&start| self.item_at(start))
     }
 
-    /// Counts the items from `from` on that satisfy `is_before`. They must precede the others.
-    pub fn count_while(&self, from: usize, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        self.starts[from..].partition_point(|&start| is_before(self.item_at(start)))
-    }
-
     /// The index at which `item` is, or belongs, in a sorted page.
     pub fn position(&self, item: &[u8]) -> usize {
-        self.count_while(0, |other| is_less(other, item))
+        self.starts.partition_point(|&start| is_less(self.item_at(start), item))
     }
 
     pub fn insert(&mut self, index: usize, item: &[u8]) {
         let start = self.start(index);
         let added = insert_item(&mut self.bytes, start, item);
-        self.starts[index..].iter_mut().for_each(|later| *later += added);
-        self.starts.insert(index, start);
+        self.starts[index..].iter_mut().for_each(|later| *later += added as u32);
+        self.starts.insert(index, start as u32);
     }
 
     pub fn remove(&mut self, index: usize) {
-        let extent = self.starts.remove(index)..self.start(index);
-        self.starts[index..].iter_mut().for_each(|later| *later -= extent.len());
+        let extent = self.starts.remove(index) as usize..self.start(index);
+        self.starts[index..].iter_mut().for_each(|later| *later -= extent.len() as u32);
         self.bytes.drain(extent);
     }
 
     /// Moves the items from `index` on to a new page.
     pub fn split_off(&mut self, index: usize) -> Self {
         let start = self.start(index);
-        let starts = self.starts.drain(index..).map(|later| later - start).collect();
+        let starts = self.starts.drain(index..).map(|later| later - start as u32).collect();
         Self { bytes: self.bytes.split_off(start), starts }
     }
 }

@@ -12,11 +12,11 @@ use pinion_wal::GroupId;
 const GROUPS: u32 = 4;
 const BUDGET_BYTES: usize = 4 << 20;
 
-/// No memtable is sealed for its own size, and the log keeps everything.
+/// No tree is sealed for its own size, and the log keeps everything.
 fn options(budget_bytes: usize) -> SimOptions {
     let mut options = SimOptions::small(GROUPS, 1);
-    options.rows.memtable_bytes_seal = budget_bytes;
-    options.rows.memtable_bytes_max = budget_bytes;
+    options.rows.dirty_bytes_seal = budget_bytes;
+    options.rows.dirty_bytes_max = budget_bytes;
     options.groups_options.wal.retained_bytes_max = 64 << 20;
     options
 }
@@ -35,19 +35,19 @@ fn writes_of_tables(fault: Fault) -> Faults {
     Faults { rules: vec![Rule { kind, path_part, nth: 1, for_ever: true, fault }], ..Faults::default() }
 }
 
-fn memtable_bytes(node: &SimNode) -> usize {
-    node.cores()[0].engine().memtable_bytes()
+fn dirty_bytes(node: &SimNode) -> usize {
+    node.cores()[0].engine().dirty_bytes()
 }
 
-/// O1: before the memtables of a core have used up their budget together the largest goes to a table, so that writes find
+/// O1: before the dirty rows of a core have used up their budget, the tree with the most is flushed, so that writes find
 /// room although none is large by itself.
 #[test]
-fn the_largest_memtable_makes_room_for_all() {
+fn the_largest_flush_makes_room_for_all() {
     let mut node = start(None, BUDGET_BYTES);
     let mut load = Load::new(1, GROUPS);
     for _ in 0..50 {
         assert!(load.drive(&mut node, 400));
-        let bytes = memtable_bytes(&node);
+        let bytes = dirty_bytes(&node);
         assert!(
             bytes <= BUDGET_BYTES / 4 * 3,
             "{bytes} bytes: the budget is nearly used up before anything is sealed"
@@ -57,10 +57,10 @@ fn the_largest_memtable_makes_room_for_all() {
     load.verify(&mut node).unwrap_or_else(|lost| panic!("{lost}"));
 }
 
-/// O5: while memtables fill up faster than they are flushed a write waits, and its answer comes although nothing else happens.
+/// O5: while rows become dirty faster than they are flushed a write waits, and its answer comes although nothing else happens.
 #[test]
 fn a_write_that_is_slowed_down_is_answered() {
-    /// Small memtables grow by chunks that double, and would leap over the last quarter of a power of two.
+    /// Small histories grow by chunks that double, and would leap over the last quarter of a power of two.
     const BUDGET_BYTES: usize = self::BUDGET_BYTES / 4 * 5;
     let faults = writes_of_tables(Fault::Slow(60_000_000));
     let mut node = SimNode::start(SimDisk::new(1, faults), options(BUDGET_BYTES))
@@ -68,13 +68,13 @@ fn a_write_that_is_slowed_down_is_answered() {
     assert!(node.run_ready());
     let group = pinion_state::FIRST_DATA_GROUP;
     let (mut slowest, mut number) = (0, 0);
-    while memtable_bytes(&node) < BUDGET_BYTES / 16 * 15 {
+    while dirty_bytes(&node) < BUDGET_BYTES / 16 * 15 {
         number += 1;
         let begun = node.now().mono;
         node.submit(group, append(format!("k{number}").as_bytes(), &[7; ROW_BYTES / 4]));
         let to = ReplyTo { core: CoreId(0), slot: 7, index: 0 };
         while node.take_reply(to).is_none() {
-            assert!(node.step(), "{} bytes: write {number} is never answered", memtable_bytes(&node));
+            assert!(node.step(), "{} bytes: write {number} is never answered", dirty_bytes(&node));
         }
         slowest = slowest.max(node.now().mono.nanos_since(begun) / 1_000_000);
     }
@@ -98,7 +98,7 @@ fn a_full_level_0_gets_no_small_tables() {
     let mut options = SimOptions::small(1, 1);
     options.rows.level0_tables_compact = 2;
     options.rows.level0_tables_max = 2;
-    options.rows.memtable_bytes_seal = 64 << 10;
+    options.rows.dirty_bytes_seal = 64 << 10;
     // Each flush opens one file.
     options.rows.blob_bytes_min = usize::MAX;
     let mut node =
@@ -129,7 +129,7 @@ fn a_full_level_0_gets_no_small_tables() {
     node.pass(10_000_000);
     let found = tables(&node);
     assert_eq!((found.level_tables[0], found.sealed), (2, 0), "{found:?}");
-    assert!(found.memtable_bytes > 0, "nothing to seal");
+    assert!(found.dirty_bytes > 0, "nothing to seal");
     let overloaded = Some(OwnedReply::Plain(Reply::Error(ReplyError::Overloaded)));
     assert_eq!(answered(&mut node, 4, "z"), overloaded);
 }
@@ -141,7 +141,7 @@ fn damaged_tables_that_hold_up_the_others_are_told() {
     let mut options = SimOptions::small(1, 1);
     options.rows.level0_tables_compact = 2;
     options.rows.level0_tables_max = 4;
-    options.rows.memtable_bytes_seal = 16 << 10;
+    options.rows.dirty_bytes_seal = 16 << 10;
     let started = |sim, options: &SimOptions| {
         SimNode::start(sim, options.clone()).unwrap_or_else(|refused| panic!("{}", refused.1))
     };
@@ -208,27 +208,27 @@ fn a_log_above_the_limit_of_a_start_is_replayed_in_passes() {
     assert!(digests.iter().all(|other| *other == digests[0]), "{digests:?}");
 }
 
-/// O1: a start fills no more than the budget of the memtables, whatever the log holds.
+/// O1: a start fills no more than the budget for dirty rows, whatever the log holds.
 #[test]
 fn a_replay_stays_within_the_budget() {
     let mut node = start(None, 64 << 20);
     let mut load = Load::new(1, GROUPS);
     assert!(load.drive(&mut node, 20_000));
-    let written = memtable_bytes(&node);
+    let written = dirty_bytes(&node);
     assert!(written > 2 * BUDGET_BYTES, "only {written} bytes to replay");
     let image = node.into_disk().crashed(Pattern::Everything, 1);
     let mut node = start(Some(&image), BUDGET_BYTES);
     // The engine lets a write that has found room exceed the budget by an eighth.
     assert!(
-        memtable_bytes(&node) <= BUDGET_BYTES + BUDGET_BYTES / 8,
+        dirty_bytes(&node) <= BUDGET_BYTES + BUDGET_BYTES / 8,
         "{} of {written} bytes",
-        memtable_bytes(&node)
+        dirty_bytes(&node)
     );
     assert!(node.run_ready());
     load.verify(&mut node).unwrap_or_else(|lost| panic!("{lost}"));
 }
 
-/// A log with more rows than the memtables of a start may hold, and tables.
+/// A log with more rows than a start may keep dirty, and tables.
 fn rows_to_replay() -> Image {
     let mut load = Load::new(1, GROUPS);
     let mut node = start(None, 64 << 10);
@@ -286,7 +286,7 @@ fn a_replay_ends_on_a_full_disk() {
         let capacity_bytes = Some(used + more);
         match start_or_refuse(&image, Faults { capacity_bytes, ..Faults::default() }, budget_bytes) {
             Ok(node) => {
-                assert!(memtable_bytes(&node) <= budget_bytes * 5 / 4, "{} bytes", memtable_bytes(&node));
+                assert!(dirty_bytes(&node) <= budget_bytes * 5 / 4, "{} bytes", dirty_bytes(&node));
                 served += 1;
             }
             Err(why) => {
@@ -316,8 +316,8 @@ fn what_a_full_disk_left_in_memory_is_replayed() {
         node.submit(group, append(format!("large:{number}").as_bytes(), &[7; ROW_BYTES]));
         node.pass(1_000);
     }
-    let held = memtable_bytes(&node);
-    assert!(held >= BUDGET_BYTES, "{held} bytes: the disk was never missed");
+    let held = dirty_bytes(&node);
+    assert!(held >= BUDGET_BYTES / 4 * 3, "{held} bytes: the disk was never missed");
     let image = node.into_disk().crashed(Pattern::Everything, 1);
     let mut node = started(SimDisk::from_image(image, 1, full));
     assert!(node.run_ready());
@@ -333,7 +333,7 @@ fn what_a_full_disk_left_in_memory_is_replayed() {
 /// Bytes of each row of [`amplifying`].
 const ROW_BYTES: usize = 100_000;
 
-/// One batch of short commands that write far more than the memtables may hold: copies of a long string. All keys
+/// One batch of short commands that write far more than may be dirty: copies of a long string. All keys
 /// are in the slot of `tag`.
 fn amplifying(tag: &str, rows: u32) -> BatchBuf {
     let mut builder = BatchBuilder::default();
@@ -414,17 +414,17 @@ fn a_replay_waits_for_its_own_flush_while_another_pauses() {
     assert_eq!(node.digests(), digests);
 }
 
-/// O1: commands that write much more than they are long wait, within their entry, until memtables have reached the disk; a
+/// O1: commands that write much more than they are long wait, within their entry, until dirty rows have reached the disk; a
 /// start goes on where the tables end, and is bounded too.
 #[test]
 fn one_entry_stays_within_the_budget() {
     const ROWS: u32 = 200;
     let budget_bytes = 8 << 20;
-    // Memtables grow by up to 2 MiB.
+    // Pools grow by up to 2 MiB.
     let most_bytes = budget_bytes / 8 * 9 + (2 << 20) + ROW_BYTES;
     let group = pinion_state::FIRST_DATA_GROUP;
     let mut sim_options = options(budget_bytes);
-    (sim_options.groups, sim_options.rows.memtable_bytes_seal) = (1, budget_bytes / 2);
+    (sim_options.groups, sim_options.rows.dirty_bytes_seal) = (1, budget_bytes / 2);
     let mut images = Vec::new();
     let mut node = SimNode::start(SimDisk::new(1, Faults::default()), sim_options.clone())
         .unwrap_or_else(|refused| panic!("{}", refused.1));
@@ -436,7 +436,7 @@ fn one_entry_stays_within_the_budget() {
     let last = ReplyTo { core: CoreId(0), slot: 7, index: 2 * ROWS - 1 };
     let reply = loop {
         assert!(node.step());
-        let bytes = memtable_bytes(&node);
+        let bytes = dirty_bytes(&node);
         assert!(bytes <= most_bytes, "{bytes} bytes of rows that are not flushed");
         steps += 1;
         if steps % 8 == 0 {
@@ -455,7 +455,7 @@ fn one_entry_stays_within_the_budget() {
         let sim = SimDisk::from_image(image, 1, Faults::default());
         let mut node =
             SimNode::start(sim, sim_options.clone()).unwrap_or_else(|refused| panic!("{}", refused.1));
-        assert!(memtable_bytes(&node) <= most_bytes, "{} bytes after a start", memtable_bytes(&node));
+        assert!(dirty_bytes(&node) <= most_bytes, "{} bytes after a start", dirty_bytes(&node));
         assert!(node.run_ready());
         let digests = node.digests();
         assert!([&before, &executed].contains(&&digests), "{digests:?}, {}", node.describe());

@@ -1,11 +1,9 @@
-//! The hash index of a memtable: from the hash of a key to its newest version, in one cache miss.
+//! A hash index: from the hash of a key to an *item*, a number above 0, in one cache miss.
 //!
-//! Extendible hashing: a directory that stays in the nearest cache names segments of open-addressed 8-byte slots. A
-//! slot holds 32 bits of hash (the tag) and the place of the entry. The upper bits of the tag choose the segment, the
-//! lower ones the slot, so a segment is split or grown from its slots alone: no entry is touched, and no growth moves
-//! more than one segment (a few microseconds), however large the index is.
+//! It uses extendible hashing. A small directory names segments of open-addressed 8-byte slots. A slot holds
+//! 32 bits of hash (the tag) and the item. The upper bits of the tag choose the segment, and the lower ones the
+//! slot. So a segment is split or resized from its slots alone, in a few microseconds, however large the index is.
 
-use super::arena::Ref;
 use crate::slab::{Piece, Slab};
 
 /// Slots of a segment that is not split yet grow from this count …
@@ -30,18 +28,12 @@ struct Segment {
     depth: u32,
 }
 
-/// The location at which the hash index found a key.
-#[derive(Clone, Copy)]
-pub(super) struct KeyLocation {
-    segment: usize,
-    slot: usize,
-}
-
+#[inline]
 const fn tag_of(hash: u64) -> u32 {
     (hash >> 32) as u32 & !LONG
 }
 
-/// This bit of a tag says that the entry is long. It chooses neither a segment nor, as a rule, a slot.
+/// This bit of a tag says that the record is long. It chooses neither a segment nor, as a rule, a slot.
 const LONG: u32 = SLOTS_MAX as u32;
 
 impl Points {
@@ -53,9 +45,9 @@ impl Points {
         self.bytes
     }
 
-    /// The newest version of the key with this hash for which `same` holds. That also learns whether an entry is long.
+    /// The location and the item with this hash for which `same` holds. That also learns whether the record is long.
     #[inline(always)]
-    pub fn find(&self, hash: u64, mut same: impl FnMut(Ref, bool) -> bool) -> Option<(KeyLocation, Ref)> {
+    pub fn find(&self, hash: u64, mut same: impl FnMut(u32, bool) -> bool) -> Option<([usize; 2], u32)> {
         let tag = tag_of(hash);
         let segment = self.segment_of(tag)?;
         let slots = self.segments[segment].slots.words();
@@ -66,22 +58,45 @@ impl Points {
             if word == 0 {
                 return None;
             }
-            let at = Ref(word as u32);
+            let at = word as u32;
             if tag_of(word) == tag && same(at, (word >> 32) as u32 & LONG != 0) {
-                return Some((KeyLocation { segment, slot }, at));
+                return Some(([segment, slot], at));
             }
             slot = (slot + 1) & mask;
         }
     }
 
-    /// Points a found key to a newer version.
-    pub fn replace(&mut self, place: KeyLocation, at: Ref, is_long: bool) {
-        let word = &mut self.segments[place.segment].slots.words_mut()[place.slot];
-        *word = u64::from(tag_of(*word) | if is_long { LONG } else { 0 }) << 32 | u64::from(at.0);
+    fn locate(&self, hash: u64, item: u32) -> [usize; 2] {
+        self.find(hash, |other, _| other == item).expect("the item is in the index").0
+    }
+
+    pub fn replace(&mut self, hash: u64, old: u32, new: u32, is_long: bool) {
+        let [segment, slot] = self.locate(hash, old);
+        let tag = tag_of(hash) | if is_long { LONG } else { 0 };
+        self.segments[segment].slots.words_mut()[slot] = u64::from(tag) << 32 | u64::from(new);
+    }
+
+    pub fn remove(&mut self, hash: u64, item: u32) {
+        let [index, mut hole] = self.locate(hash, item);
+        let Segment { slots, used, .. } = &mut self.segments[index];
+        let slots = slots.words_mut();
+        let (mask, mut next) = (slots.len() - 1, hole);
+        // Later slots of the cluster move into the hole, unless they would come before their home.
+        while let word @ 1.. = slots[(next + 1) & mask] {
+            next = (next + 1) & mask;
+            if next.wrapping_sub(tag_of(word) as usize) & mask >= next.wrapping_sub(hole) & mask {
+                (slots[hole], hole) = (word, next);
+            }
+        }
+        slots[hole] = 0;
+        *used -= 1;
+        if *used * 8 < mask && mask > SLOTS_MIN {
+            self.resize(index, mask.div_ceil(2));
+        }
     }
 
     /// Adds a key that [`Points::find`] did not find.
-    pub fn insert(&mut self, hash: u64, at: Ref, is_long: bool) {
+    pub fn insert(&mut self, hash: u64, at: u32, is_long: bool) {
         let tag = tag_of(hash);
         if self.segments.is_empty() {
             let first = self.segment(SLOTS_MIN, 0);
@@ -97,7 +112,7 @@ impl Points {
                 return;
             }
             if count < SLOTS_MAX || *depth == DEPTH_MAX {
-                self.grow(segment);
+                self.resize(segment, count * 2);
             } else {
                 self.split(segment);
             }
@@ -126,13 +141,11 @@ impl Points {
         Segment { slots, used: 0, depth }
     }
 
-    fn grow(&mut self, index: usize) {
-        let old = &self.segments[index];
-        let (count, depth) = (old.slots.words().len(), old.depth);
-        let mut wider = self.segment(count * 2, depth);
-        self.segments[index].filled().for_each(|(tag, at)| wider.add(tag, at));
+    fn resize(&mut self, index: usize, slots: usize) {
+        let mut resized = self.segment(slots, self.segments[index].depth);
+        self.segments[index].filled().for_each(|(tag, at)| resized.add(tag, at));
         self.bytes -= self.segments[index].slots.len();
-        self.segments[index] = wider;
+        self.segments[index] = resized;
     }
 
     fn split(&mut self, index: usize) {
@@ -160,20 +173,20 @@ impl Points {
 }
 
 impl Segment {
-    fn add(&mut self, tag: u32, at: Ref) {
+    fn add(&mut self, tag: u32, at: u32) {
         let slots = self.slots.words_mut();
         let mask = slots.len() - 1;
         let mut slot = (tag & !LONG) as usize & mask;
         while slots[slot] != 0 {
             slot = (slot + 1) & mask;
         }
-        slots[slot] = u64::from(tag) << 32 | u64::from(at.0);
+        slots[slot] = u64::from(tag) << 32 | u64::from(at);
         self.used += 1;
     }
 
     /// The filled slots.
-    fn filled(&self) -> impl Iterator<Item = (u32, Ref)> {
+    fn filled(&self) -> impl Iterator<Item = (u32, u32)> {
         let filled = self.slots.words().iter().filter(|&&word| word != 0);
-        filled.map(|&word| ((word >> 32) as u32, Ref(word as u32)))
+        filled.map(|&word| ((word >> 32) as u32, word as u32))
     }
 }

@@ -10,8 +10,8 @@ const KEYS: u64 = 1_000_000;
 /// Keys that are prefetched together.
 const BATCH: usize = 16;
 
-fn memtable(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("memtable");
+fn pool(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("pool");
     let tree = Rows::new(64 << 20).tree;
     let rows: Vec<(RowKey, u64)> = (0..KEYS).map(row).collect();
     let mut rng = fastrand::Rng::with_seed(1);
@@ -73,5 +73,5 @@ fn memtable(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, memtable);
+criterion_group!(benches, pool);
 criterion_main!(benches);
