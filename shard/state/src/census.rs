@@ -138,6 +138,8 @@ pub struct Census {
     samples_max: usize,
     /// The last write to each slot, in any database. Slots share an entry modulo the length.
     written: Box<[Timestamp]>,
+    /// The latest of those.
+    last_written: Timestamp,
     /// The slots that the group owns lie in this range.
     slots: Range<u16>,
     /// One bit for each database in which a key was written or seen.
@@ -156,6 +158,7 @@ impl Census {
             samples: BTreeMap::new(),
             samples_max: *CENSUS_SEGMENTS.end(),
             written: [last].into(),
+            last_written: last,
             slots: 0..SLOT_COUNT,
             databases: [0; 4],
             flushed_at: Timestamp::ZERO,
@@ -181,8 +184,7 @@ impl Census {
     pub fn own(&mut self, ranges: &[Owned]) {
         let Some(first) = ranges.iter().map(|owned| owned.first.0).min() else { return };
         self.slots = first..ranges.iter().map(|owned| owned.last.0).fold(first, u16::max) + 1;
-        let last = self.written.iter().copied().max().unwrap_or_default();
-        self.written = vec![last; self.slots.len().next_power_of_two()].into();
+        self.written = vec![self.last_written; self.slots.len().next_power_of_two()].into();
     }
 
     /// Records a write to a row that is not an element row.
@@ -190,6 +192,7 @@ impl Census {
     pub fn note_write(&mut self, row: &[u8], at: Timestamp, cell: Cell<'_>) {
         let Some(point) = Point::of_row(row) else { return };
         self.written[usize::from(point.slot().0) & (self.written.len() - 1)] = at;
+        self.last_written = self.last_written.max(at);
         self.note_database(point.database());
         let expiry_ms = Row::decode(cell.bytes()).ok().map(|row| row.deadline_ms().unwrap_or(NEVER));
         if point.is_sample(CENSUS_SAMPLE_SHIFT_MIN) {
@@ -326,7 +329,9 @@ impl Census {
         let slots = range.start.slot().0..=range.end.previous().slot().0;
         let mut slots =
             slots.take(self.written.len()).map(|slot| usize::from(slot) & (self.written.len() - 1));
-        count.at <= at && time_ms <= count.expiry_min_ms && slots.all(|slot| self.written[slot] <= count.at)
+        count.at <= at
+            && time_ms <= count.expiry_min_ms
+            && (self.last_written <= count.at || slots.all(|slot| self.written[slot] <= count.at))
     }
 
     /// What is known about the start of a range within one database. An uncounted part has about

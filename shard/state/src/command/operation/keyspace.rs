@@ -319,10 +319,11 @@ pub(super) async fn query(tx: &mut Tx, Query { read }: Query<'_>) -> Done {
         Read::Lcs { keys, answer } => longest_common_subsequence(tx, keys, answer).await,
         _ => {
             let key = read.single_key().expect("the other reads have one key");
-            let found = tx.find(key, Need::Value).await?;
+            let is_ttl = matches!(read, Read::Ttl { .. });
+            let found = tx.find(key, if is_ttl { Need::Head } else { Need::Value }).await?;
             let mut row = found.live()?;
             tx.count_lookup(row.is_some());
-            if let Some(pieces) = Pieces::open(tx, key, row)?
+            if let Some(pieces) = Pieces::open(tx, key, row.filter(|_| !is_ttl))?
                 && Box::pin(divided::read(tx, &read, pieces)).await?
             {
                 return Ok(());
