@@ -60,6 +60,7 @@ use order::Order;
 use points::Points;
 pub use read::{ElementHint, Resident};
 use record::Ref;
+use retention::Pins;
 pub(crate) use retention::{Reader, Retention};
 
 use crate::compact::DropRules;
@@ -71,6 +72,7 @@ pub(crate) struct Pool {
     this: Weak<Self>,
     budget: Rc<Budget>,
     pub retention: Rc<Retention>,
+    pins: Rc<Pins>,
     /// Whether it is in the cleaner's list.
     is_untidy: Cell<bool>,
 }
@@ -85,8 +87,9 @@ struct Inner {
     active: Epoch,
     /// The earlier epochs that wait for their flush, or whose history a reader needs. Their numbers are consecutive.
     sealed: VecDeque<Epoch>,
-    /// The sums of `row_bytes` and of the histories over those that wait, and of the histories over the others.
+    /// The sums over those that wait, and that of the histories over the others.
     pending_row_bytes: usize,
+    pending_object_bytes: usize,
     pending_history_bytes: usize,
     flushed_history_bytes: usize,
     /// Whether it has every row of the tables.
@@ -108,6 +111,7 @@ struct Inner {
     usage: Usage,
     budget: Rc<Budget>,
     retention: Rc<Retention>,
+    pins: Rc<Pins>,
 }
 
 /// The writes between two seals.
@@ -116,6 +120,8 @@ struct Epoch {
     number: u32,
     /// The cost of the rows whose newest version it has written, until its flush.
     row_bytes: usize,
+    /// The cost of the objects that it has written to. They cannot leave before their dirty rows.
+    object_bytes: usize,
     history: History,
     replay_nanos: u64,
     longest_cell_bytes: usize,
@@ -136,8 +142,8 @@ impl Pool {
         Self::with(budget, Rc::default(), 1, stored_at)
     }
 
-    /// An empty pool that takes the place of this one, after rows have left the tree or entered it.
-    /// `stored_at` is the latest timestamp of those that have entered.
+    /// An empty pool that takes the place of this one, which is *retired*.
+    /// `stored_at` is the latest timestamp of the rows that have entered the tree meanwhile.
     pub fn successor(&self, stored_at: Timestamp) -> Rc<Self> {
         let inner = self.inner.borrow();
         Self::with(
@@ -154,6 +160,8 @@ impl Pool {
         epoch: u32,
         stored_at: Option<Timestamp>,
     ) -> Rc<Self> {
+        let pins = Rc::<Pins>::default();
+        pins.follow(retention.flushed.get());
         Rc::new_cyclic(|this| {
             let inner = Inner {
                 rows: Arena::new(budget.clone(), this.clone()),
@@ -164,6 +172,7 @@ impl Pool {
                 active: Epoch { number: epoch, ..Epoch::default() },
                 sealed: VecDeque::new(),
                 pending_row_bytes: 0,
+                pending_object_bytes: 0,
                 pending_history_bytes: 0,
                 flushed_history_bytes: 0,
                 residence: if stored_at.is_none() { Residence::Complete } else { Residence::Partial },
@@ -178,10 +187,17 @@ impl Pool {
                 usage: Usage::default(),
                 budget: budget.clone(),
                 retention: retention.clone(),
+                pins: pins.clone(),
             };
             let (inner, budget) = (RefCell::new(inner), budget.clone());
-            Self { inner, this: this.clone(), budget, retention, is_untidy: Cell::new(false) }
+            Self { inner, this: this.clone(), budget, retention, pins, is_untidy: Cell::new(false) }
         })
+    }
+
+    /// Whether a reader keeps flushed rows from eviction while memory is short.
+    pub fn is_held_back(&self) -> bool {
+        let has_pinned_rows = self.inner.borrow().sealed.front().is_some_and(|oldest| !oldest.is_pending);
+        has_pinned_rows && self.budget.lacks_headroom(2)
     }
 
     /// Ends the active epoch.
@@ -192,6 +208,7 @@ impl Pool {
         let sealed = Epoch { is_pending: true, ..std::mem::replace(&mut inner.active, next) };
         let frozen = Frozen { epoch: sealed.number, longest_cell_bytes: sealed.longest_cell_bytes };
         inner.pending_row_bytes += sealed.row_bytes;
+        inner.pending_object_bytes += sealed.object_bytes;
         inner.stored_at = inner.last_at;
         inner.sealed.push_back(sealed);
         inner.count_histories();
@@ -213,13 +230,14 @@ impl Pool {
     /// The tables now hold the rows of `epoch`, the oldest one that was waiting.
     pub fn note_flush(&self, epoch: u32) {
         self.retention.flushed.set(epoch);
-        self.retention.follow_epochs();
+        self.pins.follow(epoch);
         {
             let inner = &mut *self.inner.borrow_mut();
             let flushed = inner.sealed.iter_mut().find(|it| it.is_pending).expect("it was sealed");
             assert_eq!(flushed.number, epoch, "flush order is seal order");
             flushed.is_pending = false;
             inner.pending_row_bytes -= flushed.row_bytes;
+            inner.pending_object_bytes -= flushed.object_bytes;
             self.budget.replay_nanos.update(|all| all - flushed.replay_nanos);
         }
         self.follow_tables();
@@ -261,7 +279,7 @@ impl Pool {
     #[inline]
     pub fn active_bytes(&self) -> usize {
         let active = &self.inner.borrow().active;
-        active.row_bytes + active.history.bytes()
+        active.row_bytes + active.object_bytes + active.history.bytes()
     }
 
     /// The estimated time to replay the active epoch.
@@ -309,7 +327,7 @@ impl Inner {
 
     fn release(&mut self, has_flushed: bool) {
         let (flushed, evictable, floor) =
-            (self.retention.flushed.get(), self.retention.evictable.get(), self.retention.floor());
+            (self.retention.flushed.get(), self.pins.evictable.get(), self.retention.floor());
         let is_early = pinion_io::planted::is("history-released-early");
         for epoch in self.sealed.iter_mut().chain([&mut self.active]) {
             // A copy of a clean version saves its readers the disk, so it stays until the next flush.
@@ -348,7 +366,7 @@ impl Inner {
         let usage = Usage {
             bytes: self.rows.bytes() + index_bytes + history_bytes + self.flushed_history_bytes,
             heap_bytes,
-            dirty_bytes: row_bytes + history_bytes,
+            dirty_bytes: row_bytes + history_bytes + self.active.object_bytes + self.pending_object_bytes,
             clean_bytes: self.rows.total_cost() - row_bytes,
         };
         self.budget.change(std::mem::replace(&mut self.usage, usage), usage);

@@ -241,8 +241,8 @@ impl Tree {
     /// Never fails: ask [`Tree::room`] before admitting work.
     ///
     /// # Panics
-    /// When a version above `at` was put since the last seal, when the key has 1 MiB or the value 256 MiB, when the tree has
-    /// 16 GiB of dirty rows, or within a callback of a read.
+    /// When a version above `at` was put since the last seal, when the key has 1 MiB or the value 256 MiB, when writes that
+    /// ignore [`Tree::room`] have filled the pool's 32 GiB of addresses, or within a callback of a read.
     #[inline]
     pub fn put(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
         self.write(key, hash, at, cell, false);
@@ -372,8 +372,9 @@ impl Tree {
         let mut layers = self.shared.layers.borrow_mut();
         let pool = layers.active.clone();
         let frozen = pool.seal();
-        if let Some(excision) = excised.as_ref() {
-            layers.active = pool.successor(excision.instead.at_max());
+        if excised.is_some() || pool.is_held_back() {
+            layers.active =
+                pool.successor(excised.as_ref().map_or(Timestamp::ZERO, |it| it.instead.at_max()));
         }
         layers.sealed.push_front(Sealed { pool, frozen, flush_point, excised });
         drop(layers);

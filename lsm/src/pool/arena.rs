@@ -269,7 +269,7 @@ impl Arena {
             self.chunks.len() - 1
         });
         self.bytes += piece.len();
-        self.budget.note_chunk(piece.len());
+        self.budget.note_growth(piece.len());
         self.pieces[number] = Some(piece);
         let serial = self.budget.enqueue(self.pool.clone(), number);
         self.chunks[number] = Chunk { serial, is_single, round: self.round, ..Chunk::default() };

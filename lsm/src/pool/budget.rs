@@ -42,7 +42,7 @@ pub(crate) struct Budget {
     pub(super) untidy: RefCell<VecDeque<Weak<Pool>>>,
     /// Records added since the cleaner last ran between turns.
     pub(super) added: Cell<usize>,
-    /// The bytes of the chunks that were added since the last [`Budget::relieve`].
+    /// The bytes of the chunks and objects that were added since the last [`Budget::relieve`].
     pub(super) grown_bytes: Cell<usize>,
     pub(super) cleaner: RefCell<Cleaner>,
     /// Fingerprints of the rows that were missed last.
@@ -141,8 +141,8 @@ impl Budget {
         self.added.update(|records| records + 1);
     }
 
-    /// A chunk was added to an arena or a history.
-    pub(super) fn note_chunk(&self, bytes: usize) {
+    /// A chunk was added to an arena or a history, or an object became dirty.
+    pub(super) fn note_growth(&self, bytes: usize) {
         self.grown_bytes.update(|grown| grown + bytes);
     }
 

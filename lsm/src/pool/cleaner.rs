@@ -270,8 +270,7 @@ impl Inner {
         }
         self.mark_heads();
         let declared = self.retention.rules().drop_below.values().copied().max();
-        let limits =
-            Limits { evictable: self.retention.evictable.get(), floor: self.retention.floor(), declared };
+        let limits = Limits { evictable: self.pins.evictable.get(), floor: self.retention.floor(), declared };
         let mut leaving = SmallVec::<(Ref, bool), STEP_RECORDS>::new();
         for _ in 0..STEP_RECORDS {
             if sweep.offset == chunk.end {

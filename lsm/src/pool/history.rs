@@ -49,7 +49,7 @@ impl History {
         if self.chunks.back().is_none_or(|last| last.end + bytes > last.piece.len().min(REGION_BYTES)) {
             let usual = (self.bytes / CHUNK_PART).clamp(PIECE_BYTES_MIN, REGION_BYTES);
             let piece = budget.slab().piece(usual.max(bytes));
-            budget.note_chunk(piece.len());
+            budget.note_growth(piece.len());
             self.bytes += piece.len();
             self.chunks.push_back(Chunk { piece, end: 0, until, epoch: 0, frozen_epoch: 0 });
         }

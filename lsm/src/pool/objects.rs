@@ -10,6 +10,9 @@ use super::points::Points;
 use crate::hash::hash_of;
 use crate::slab::{Slab, prefetch};
 
+/// An object with the smallest index of elements, and its places in the indexes of objects.
+const OBJECT_BYTES: usize = size_of::<Object>() + Order::BYTES_MIN + 32;
+
 /// Which rows of an object or a tree are resident.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Residence {
@@ -164,15 +167,18 @@ impl Objects {
         result
     }
 
-    /// Marks an element, and its object.
+    /// Marks an element, and its object. For the first mark of an epoch, it returns the memory that an object of
+    /// one element needs. Otherwise it returns 0.
     #[inline]
-    pub fn mark(&mut self, id: u32, spot: Spot, epochs: Epochs) {
+    pub fn mark(&mut self, id: u32, spot: Spot, epochs: Epochs) -> usize {
         let object = &mut self.all[id as usize];
         object.elements.mark(spot, epochs);
-        if std::mem::replace(&mut object.epoch, epochs.last) != epochs.last {
-            let (spot, _) = self.seek(&self.get(id).prefix).expect("every object is in the order");
-            self.by_prefix.mark(spot, epochs);
+        if std::mem::replace(&mut object.epoch, epochs.last) == epochs.last {
+            return 0;
         }
+        let (spot, _) = self.seek(&self.get(id).prefix).expect("every object is in the order");
+        self.by_prefix.mark(spot, epochs);
+        OBJECT_BYTES + self.get(id).prefix_bytes()
     }
 
     #[inline(never)]

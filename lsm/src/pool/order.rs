@@ -102,6 +102,9 @@ fn tied_child(firsts: &[u64], is_after: &dyn Fn(usize) -> bool) -> usize {
 }
 
 impl Order {
+    /// The heap bytes with one item. A vector begins with room for four.
+    pub const BYTES_MIN: usize = 4 * (size_of::<Leaf>() + size_of::<u64>() + size_of::<Slot>());
+
     pub fn is_empty(&self) -> bool {
         self.branches.is_empty()
     }

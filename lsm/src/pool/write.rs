@@ -63,7 +63,7 @@ impl Inner {
     /// The epochs whose marks a flush or a reader of changes may need.
     #[inline(always)]
     fn epochs(&self) -> Epochs {
-        Epochs { flushed: self.retention.evictable.get(), last: self.active.number }
+        Epochs { flushed: self.pins.evictable.get(), last: self.active.number }
     }
 
     #[inline(always)]
@@ -166,7 +166,10 @@ impl Inner {
                 }
             },
         };
-        self.objects.mark(id, spot, self.epochs());
+        let object_bytes = self.objects.mark(id, spot, self.epochs());
+        self.active.object_bytes += object_bytes;
+        self.dirtied_bytes += object_bytes;
+        self.budget.note_growth(object_bytes);
         self.account();
     }
 

@@ -1,6 +1,6 @@
 //! The pools of a tree, and the sealed epochs that wait for their flush.
 //!
-//! A tree mostly has one pool. An excision *retires* it, and later writes go to a new one. The old pool
+//! A tree mostly has one pool. An excision or a slow reader *retires* it, and later writes go to a new one. The old pool
 //! serves the keys that the excision has left, until its last epoch is flushed.
 
 use std::collections::VecDeque;

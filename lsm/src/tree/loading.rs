@@ -113,7 +113,7 @@ impl TreeShared {
         let (range, version) =
             (KeyRange { from: scope.as_deref().unwrap_or(b""), to: end.as_deref() }, self.version());
         let runs = version.runs_within(range.from, range.to).map(|run| Source::tables(run.to_vec(), at, &[]));
-        let (reader, spawner) = (Rc::new(Reader::new(&pool, at)), self.engine.spawner.clone());
+        let (reader, spawner) = (Rc::new(Reader::new([&pool], at)), self.engine.spawner.clone());
         let mut cursor = Cursor::new(runs.collect(), range, at, reader, spawner.clone()).with_tombstones();
         let class = if scope.is_some() { Class::Client } else { Class::Background };
         self.engine.spawner.spawn(class, async move {

@@ -29,8 +29,8 @@ pub(super) struct Pinned {
 }
 
 impl Tree {
-    /// Pins the tree as it is now, for reads at `at`. Rows that are flushed meanwhile stay in memory until the
-    /// view is dropped.
+    /// Pins the tree as it is now, for reads at `at`. The rows of up to two later flushes stay in memory until the
+    /// view is dropped, however short memory is.
     #[must_use]
     pub fn view(&self, at: Timestamp) -> View {
         View { tree: self.clone(), pinned: self.pin(at), at }
@@ -38,7 +38,7 @@ impl Tree {
 
     pub(super) fn pin(&self, at: Timestamp) -> Pinned {
         let layers = self.shared.layers.borrow().clone();
-        Pinned { reader: Rc::new(Reader::new(&layers.active, at)), layers, version: self.shared.version() }
+        Pinned { reader: Rc::new(Reader::new(layers.pools(), at)), layers, version: self.shared.version() }
     }
 
     /// A cursor over the versions of `range` that are visible at `at`. It sees the tree as it is now, and may see rows

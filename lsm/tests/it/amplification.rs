@@ -4,7 +4,7 @@ use pinion_lsm::{Cell, FlushPoint, Options, Timestamp, Tree};
 use pinion_testkit::disk::{Faults, SimDisk};
 use pinion_wal::LogIndex;
 
-use crate::disk::{World, key};
+use crate::disk::World;
 
 /// The memory budget; a flush writes a quarter of it, and a set of rows here is four times as large.
 const BUDGET_BYTES: usize = 1 << 20;
@@ -12,6 +12,11 @@ const VALUE_BYTES: usize = 100;
 /// A row has a key of 8 bytes and a timestamp.
 const ROW_BYTES: u64 = VALUE_BYTES as u64 + 16;
 const ROWS: u64 = 4 * BUDGET_BYTES as u64 / ROW_BYTES;
+
+/// A key with the highest bit would be an object of its own, which takes far more memory.
+fn key(number: u64) -> [u8; 8] {
+    (u64::from_be_bytes(crate::disk::key(number)) & (u64::MAX >> 1)).to_be_bytes()
+}
 
 struct Filled {
     world: World<SimDisk>,
@@ -96,7 +101,7 @@ fn overwriting_five_times_writes_and_holds_little() {
         let number = filled.rng.u64(..ROWS);
         filled.put(key(number), true);
     }
-    assert_within(filled.amplification("five overwrites", ROWS), [640, 140, 140]);
+    assert_within(filled.amplification("five overwrites", ROWS), [640, 140, 130]);
     // Deleted rows give their space back, though nothing is written after them.
     (0..ROWS / 10 * 9).for_each(|number| filled.put(key(number), false));
     assert_within(filled.amplification("nine of ten deleted", ROWS - ROWS / 10 * 9), [3_000, 1_300, 150]);

@@ -395,6 +395,49 @@ fn writes_stay_within_the_budget() {
     assert!(rows.world.engine.pool_metrics().evicted > 50_000);
 }
 
+/// Writes a new row, and flushes like a core with a pool of `pool_bytes`.
+fn put_and_flush(rows: &mut Rows, key: Vec<u8>, len: usize, pool_bytes: usize) {
+    rows.put(key, Some(len), true);
+    if rows.tree.active_bytes() > pool_bytes / 4 {
+        let flush_point = rows.flush_point();
+        rows.tree.seal(flush_point);
+        while rows.world.step() {}
+    }
+}
+
+/// O1
+#[test]
+fn a_slow_reader_holds_only_the_rows_of_its_time() {
+    const POOL_BYTES: usize = 4 << 20;
+    for is_excised in [false, true] {
+        let mut rows = Rows::new(1, POOL_BYTES, 0);
+        rows.put(head(0), Some(100), true);
+        let (at, snapshot) = (rows.now, rows.tree.snapshot(Timestamp(rows.now)));
+        if is_excised {
+            let flush_point = rows.flush_point();
+            rows.tree.excise(KeyRange { from: &[2], to: Some(&[3]) }, flush_point);
+        }
+        let view = snapshot.view();
+        (0..30_000).for_each(|number| put_and_flush(&mut rows, head(number), 1_000, POOL_BYTES));
+        assert!(rows.used_bytes() <= POOL_BYTES / 4 * 7, "{} bytes", rows.used_bytes());
+        let got = view.get(&head(0), Tree::hash(&head(0)), |_, cell| live(cell));
+        let read = begin(got, expected(&rows.model, &head(0), at)).unwrap();
+        read.into_iter().for_each(|read| rows.end(read).unwrap());
+    }
+}
+
+/// O1
+#[test]
+fn objects_of_one_element_stay_within_the_budget() {
+    const POOL_BYTES: usize = 4 << 20;
+    let mut rows = Rows::new(1, POOL_BYTES, 0);
+    for object in 0..40_000 {
+        put_and_flush(&mut rows, [prefix(object, 0), name(0)].concat(), 10, POOL_BYTES);
+        let bytes = rows.world.engine.pool_metrics().resident_bytes;
+        assert!(bytes <= POOL_BYTES / 10 * 11, "{bytes} bytes for {object} objects");
+    }
+}
+
 #[test]
 fn a_queue_leaves_no_tombstones_and_no_garbage() {
     for may_overwrite in [true, false] {
