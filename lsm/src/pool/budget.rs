@@ -146,13 +146,17 @@ impl Budget {
         self.grown_bytes.update(|grown| grown + bytes);
     }
 
+    pub(super) const fn loaded_bytes_max(&self, is_object: bool) -> usize {
+        self.limit.get() / LOADED_PARTS[is_object as usize]
+    }
+
     /// Whether to load a row, or a whole object, of `bytes` from the tables.
     ///
     /// A full pool admits it only if it was missed shortly before. Uniform reads of much data would
     /// otherwise pay for an insertion and an eviction each, and gain no hit.
     pub(super) fn admits(&self, hash: u64, bytes: usize, is_object: bool) -> bool {
         let (limit, usage) = (self.limit.get(), self.usage());
-        if bytes > limit / LOADED_PARTS[usize::from(is_object)] || self.lacks_headroom(-1) {
+        if bytes > self.loaded_bytes_max(is_object) || self.lacks_headroom(-1) {
             return false;
         }
         if usage.bytes + bytes + 2 * limit / HEADROOM_PART <= limit {

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | a quarter of a pool is dead | its emptiest | useless tombstones, and rows that are declared dead |
 //! | a flush or a declaration has begun a [round](Rounds) | each that may have such rows | the same |
+//! | a very long row has become clean | its own | that row |
 //! | memory is short | the oldest of all pools | also the clean rows that nobody used since the last visit |
 //!
 //! It works between turns, in proportion to the writes. If it falls behind, the next write waits for it.
@@ -24,6 +25,7 @@ use super::record::{DEAD, ELEMENT, NEW, Record, Ref, USED};
 use super::{Inner, Pool};
 use crate::hash::hash_of;
 use crate::ids::Timestamp;
+use crate::slab::REGION_BYTES;
 
 /// The records of one step. Their cache misses overlap.
 const STEP_RECORDS: usize = 32;
@@ -226,7 +228,21 @@ impl Inner {
                 rounds.of_declaration = self.rows.round;
             }
         }
-        has_declaration || has_tombstones || self.is_dead_beyond(4) || self.is_crowded()
+        has_declaration
+            || has_tombstones
+            || self.is_dead_beyond(4)
+            || self.is_crowded()
+            || has_flushed && self.oversized_chunk().is_some()
+    }
+
+    /// The chunk of a clean row that is too long to be loaded. Requests of such sizes need its memory for their copies.
+    fn oversized_chunk(&self) -> Option<usize> {
+        let bytes_max = self.budget.loaded_bytes_max(false).max(REGION_BYTES);
+        self.rows.chunks().iter().enumerate().position(|(number, chunk)| {
+            chunk.is_single
+                && chunk.end > bytes_max
+                && self.rows.record(Ref::new(number, 0)).epoch() <= self.pins.evictable.get()
+        })
     }
 
     const fn is_crowded(&self) -> bool {
@@ -246,6 +262,9 @@ impl Inner {
         if self.is_crowded() && self.usage.clean_bytes > self.usage.bytes / 4 {
             let live = chunks.filter(|(_, chunk)| chunk.end > 0);
             return live.min_by_key(|(_, chunk)| chunk.serial).map(|(number, _)| (number, true));
+        }
+        if let Some(number) = self.oversized_chunk() {
+            return Some((number, true));
         }
         let is_due = |chunk: &Chunk| {
             let has_tombstones =

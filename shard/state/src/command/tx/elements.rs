@@ -120,9 +120,9 @@ impl Tx {
         }
         let Some(cell) = cell else { return Ok(None) };
         if self.count_element(cell.len()) {
-            // Any number of reads may pause here, each with its copy of the cell. One from the disk is counted already.
-            if !self.context.is_logged && cell.len() > REPLY_CHUNK_BYTES && self.reserved_bytes() <= before {
-                self.reserve(cell.len())?;
+            // A cell from the disk is counted already.
+            if self.reserved_bytes() <= before {
+                self.reserve_copy(cell.len())?;
             }
             self.pace_bytes(cell.len()).await?;
         }
@@ -153,7 +153,16 @@ impl Tx {
             return Box::pin(self.element(elements, name)).await.map(|cell| cell.as_deref().map_or((), with));
         };
         self.pace().await?;
-        if self.count_element(bytes) { self.pace_bytes(bytes).await } else { Ok(()) }
+        if self.count_element(bytes) {
+            self.reserve_copy(bytes)?;
+            self.pace_bytes(bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// Call it before a pause. Any number of reads may pause, each with its copy of a long cell.
+    fn reserve_copy(&mut self, bytes: usize) -> Done {
+        if !self.context.is_logged && bytes > REPLY_CHUNK_BYTES { self.reserve(bytes) } else { Ok(()) }
     }
 
     /// Returns whether the cell counts as several rows of work.
