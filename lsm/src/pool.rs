@@ -288,12 +288,6 @@ impl Pool {
         self.inner.borrow().active.replay_nanos
     }
 
-    /// Adds work of the active epoch that has written no row.
-    #[inline]
-    pub fn add_replay_nanos(&self, nanos: u64) {
-        self.inner.borrow_mut().add_replay_nanos(nanos);
-    }
-
     /// The bytes of the dirty rows, without displaced versions.
     pub fn dirty_row_bytes(&self) -> usize {
         let inner = self.inner.borrow();

@@ -414,12 +414,6 @@ impl Tree {
         self.shared.layers.borrow().active.active_replay_nanos()
     }
 
-    /// Adds to that estimate, for work that writes no row.
-    #[inline]
-    pub fn add_replay_nanos(&self, nanos: u64) {
-        self.shared.layers.borrow().active.add_replay_nanos(nanos);
-    }
-
     /// What becomes of the sealed epochs.
     #[must_use]
     pub fn flush_state(&self) -> FlushState {

@@ -29,8 +29,8 @@ pub(super) struct Pinned {
 }
 
 impl Tree {
-    /// Pins the tree as it is now, for reads at `at`. The rows of up to two later flushes stay in memory until the
-    /// view is dropped, however short memory is.
+    /// Pins the tree as it is now, for reads at `at`. Rows that are flushed later stay in memory until the view is dropped.
+    /// Once memory is short, at most two more flushes add to them.
     #[must_use]
     pub fn view(&self, at: Timestamp) -> View {
         View { tree: self.clone(), pinned: self.pin(at), at }
