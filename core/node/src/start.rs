@@ -422,6 +422,7 @@ impl Node {
     /// Opens the machine of a core, on its thread and ring.
     fn open(&self, opening: Opening<'_>) -> Result<Served, CoreError> {
         allocator::keep_recent_blocks();
+        allocator::keep_large_blocks(self.settings.memory_bytes_max / u64::from(self.settings.cores));
         let Opening { core, host, disk } = opening;
         host.use_volumes(self.volumes.clone());
         let ticks = host.ticks();

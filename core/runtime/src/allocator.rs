@@ -1,10 +1,12 @@
 //! The server's allocator: mimalloc for small blocks, and the C library for large ones.
 #![expect(unsafe_code, reason = "an allocator is unsafe to implement, and calls into C configure it")]
 
+mod large;
 mod recent;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 
+pub use large::keep_large_blocks;
 use recent::Class;
 pub use recent::keep_recent_blocks;
 
@@ -19,7 +21,7 @@ const SMALL_PAGES_MEMORY_BYTES_MAX: u64 = 512 << 20;
 ///
 /// A command on a collection allocates dozens of small blocks, which mimalloc serves faster. Large
 /// buffers stay with the C library, which returns those of 128 KiB or more to the kernel as soon as they
-/// are freed. The memory budgets rely on that.
+/// are freed. The memory budgets rely on that. A core keeps only a [few](large) for reuse.
 pub struct Allocator;
 
 /// Rust's runtime allocates before `main`, so the loader must call this.
@@ -37,8 +39,12 @@ extern "C" fn reserve_in_small_steps() {
 unsafe impl GlobalAlloc for Allocator {
     #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's guarantees are passed on.
-        Class::of(layout).map_or_else(|| unsafe { System.alloc(layout) }, Class::allocate)
+        match Class::of(layout) {
+            Some(class) => class.allocate(),
+            None if large::is_kept(layout) => large::allocate(layout),
+            // SAFETY: the caller's guarantees are passed on.
+            None => unsafe { System.alloc(layout) },
+        }
     }
 
     #[inline(never)]
@@ -62,6 +68,7 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe {
             match Class::of(layout) {
                 Some(class) => class.free(block),
+                None if large::is_kept(layout) => large::free(block),
                 None => System.dealloc(block, layout),
             }
         }
@@ -75,8 +82,11 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe {
             let resized = Layout::from_size_align_unchecked(bytes, layout.align());
             match (Class::of(layout), Class::of(resized)) {
-                (None, None) => System.realloc(block, layout, bytes),
-                (old, new) if old == new => block,
+                (None, None) if !large::is_kept(resized) => System.realloc(block, layout, bytes),
+                (None, None) if (layout.size()..=libc::malloc_usable_size(block.cast())).contains(&bytes) => {
+                    block
+                }
+                (old @ Some(_), new) if old == new => block,
                 _ => {
                     let moved = self.alloc(resized);
                     if !moved.is_null() {
@@ -140,13 +150,16 @@ mod tests {
     #[test]
     fn a_block_keeps_its_bytes_and_alignment_when_it_changes_its_allocator() {
         keep_recent_blocks();
+        keep_large_blocks(1 << 30);
         for align in [1, 16, 64] {
             let mut layout = Layout::from_size_align(100, align).unwrap();
             // SAFETY: `layout` always describes `block`, which has at least 100 initialized bytes.
             unsafe {
                 let mut block = Allocator.alloc_zeroed(layout);
                 *block.add(99) += 7;
-                for bytes in [101, SMALL_BYTES_MAX, SMALL_BYTES_MAX + 1, 1 << 20, 100] {
+                for bytes in
+                    [101, SMALL_BYTES_MAX, SMALL_BYTES_MAX + 1, 1 << 20, 70_000, 70_001, 8 << 20, 100]
+                {
                     block = Allocator.realloc(block, layout, bytes);
                     layout = Layout::from_size_align(bytes, align).unwrap();
                     assert_eq!((*block, *block.add(99), block.addr() % align), (0, 7, 0));
