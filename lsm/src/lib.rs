@@ -155,6 +155,7 @@ pub use hash::hash_of;
 pub use ids::{Timestamp, TreeId};
 pub use metrics::{Lookups, PoolMetrics, ReadMetrics, ScrubMetrics, TreeMetrics, Work};
 pub use options::{Options, PoolShares};
+pub use pool::Previous;
 pub use pool::Resident;
 pub use slab::{Piece, Slab};
 pub use table::Damage;

@@ -62,6 +62,7 @@ pub use read::{ElementHint, Resident};
 use record::Ref;
 use retention::Pins;
 pub(crate) use retention::{Reader, Retention};
+pub use write::Previous;
 
 use crate::compact::DropRules;
 use crate::ids::Timestamp;

@@ -62,6 +62,7 @@ use crate::manifest::{Manifest, State};
 use crate::metrics::{Reads, Spell, TreeMetrics, Work};
 use crate::options::Options;
 use crate::pool::Pool;
+use crate::pool::Previous;
 use crate::semaphore::Semaphore;
 use crate::table::{Damage, Table};
 use crate::tokens::IoClass;
@@ -251,9 +252,35 @@ impl Tree {
     /// Like [`Tree::put`]. If it `may_overwrite`, the previous version may vanish. Existing views and cursors still see it,
     /// and so do reads of the state at a [`Tree::keep_versions`]. No other read may use a timestamp below `at` afterwards.
     #[inline]
-    pub fn write(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>, may_overwrite: bool) {
+    pub fn write(
+        &self,
+        key: &[u8],
+        hash: u64,
+        at: Timestamp,
+        cell: Cell<'_>,
+        may_overwrite: bool,
+    ) -> Previous {
         debug_assert!(crate::pool::is_element(key) || hash == hash_of(key));
-        self.shared.layers.borrow().active.put(key, hash, at, cell, may_overwrite);
+        self.shared.layers.borrow().active.put(key, hash, at, cell, may_overwrite)
+    }
+
+    /// Whether the pool has the newest version of a head.
+    #[must_use]
+    pub fn is_resident(&self, key: &[u8], hash: u64) -> bool {
+        self.shared.layers.borrow().active.has_head(key, hash)
+    }
+
+    /// Like [`Tree::write`] for a [resident](Tree::is_resident) head. Its new cell is `front`, followed by so many of the
+    /// last bytes of its current cell. They are copied only if the current version must stay.
+    pub fn write_front(
+        &self,
+        key: &[u8],
+        hash: u64,
+        at: Timestamp,
+        (front, kept_bytes): (&[u8], usize),
+        may_overwrite: bool,
+    ) -> Previous {
+        self.shared.layers.borrow().active.put_front(key, hash, at, (front, kept_bytes), may_overwrite)
     }
 
     /// Protects all versions so far from being [overwritten](Tree::write).

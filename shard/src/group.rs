@@ -71,11 +71,22 @@ struct Pending {
     since: Mono,
 }
 
+/// Who can tell which keys an entry changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    /// It changes only keys that are locked or have expired.
+    Guarded,
+    /// The [round](rounds) with this number.
+    Round(u64),
+    Unknown,
+}
+
 /// An entry that is on its way.
 struct Proposed {
     index: LogIndex,
     /// Its first batch, unless the leader proposed it by itself.
     first_batch: Option<BatchNumber>,
+    writer: Writer,
     /// Of the payload.
     bytes: usize,
     /// By which its commands judge expiry.

@@ -25,6 +25,7 @@
 
 pub mod execute;
 pub mod flight;
+pub mod forecast;
 mod forward;
 mod local;
 pub mod message;

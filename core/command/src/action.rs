@@ -112,6 +112,7 @@ impl Action<'_> {
             Self::Operation(operation) | Self::Records(operation) => {
                 Program::Operation(operation.as_operation())
             }
+            Self::Blocking(blocking) => Program::Operation(blocking.operation.as_operation()),
             Self::Keyed(keyed) => {
                 items = (0..keyed.len()).flat_map(|index| keyed.items(index)).collect();
                 let write = keyed.write(List::new(&items)).map(Program::Command);

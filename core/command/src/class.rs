@@ -13,8 +13,8 @@ impl Class {
     pub const TAKES: Self = Self(1);
     /// The same, and its last argument may be the number of values.
     pub const POPS: Self = Self(Self::TAKES.0 | 2);
-    /// A write that may store far more than its arguments.
-    pub const COPIES: Self = Self(4);
+    /// A write that stores a result of any size under another key.
+    pub const COPIES: Self = Self(Self::INFLATES.0 | 4);
     /// Its work is in proportion to its request. Every command with the flag `fast` has this class.
     pub const CHEAP: Self = Self(8);
     /// It may change keys. Every command with the flag `write` has this class.
@@ -30,6 +30,11 @@ impl Class {
     pub const OUTGROWS_JOBS: Self = Self(Self::COPIES.0 | 256);
     /// It sends a message.
     pub const PUBLISHES: Self = Self(512);
+    /// A write that may add far more to a key than its arguments.
+    pub const INFLATES: Self = Self(1024);
+    /// It adds no more to its keys than its arguments, and writes at most about four times what they hold. Every
+    /// command on strings, hashes, lists, sets and sorted sets has this class, unless it inflates.
+    pub const PROPORTIONAL: Self = Self(2048);
 
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
@@ -52,6 +57,9 @@ impl Class {
         }
         if has_word(spec.flags, "write") {
             class = class.and(Self::WRITES);
+        }
+        if has_word("generic string hash list set sorted-set geo", spec.group) && !class.has(Self::INFLATES) {
+            class = class.and(Self::PROPORTIONAL);
         }
         let is_collection = has_word("hash list set sorted-set geo stream json", spec.group);
         if is_collection && has_word(spec.flags, "readonly") && !class.has(Self::CHEAP) {

@@ -2,7 +2,7 @@
 
 use pinion_protocol::dump;
 use pinion_protocol::resp::{Encoder, Protocol};
-use pinion_state::part::{Part, parts};
+use pinion_state::part::{Part, parts, split_bulk_header};
 use pinion_state::{Reply, ReplyError, string_encoding as encoding};
 
 use super::error::{BUSY_KEY, invalid_expire};
@@ -41,12 +41,26 @@ pub fn encode(command: CommandId, reply: Reply<'_>, encoder: &mut Encoder<'_>) {
         Reply::Array(count) => encoder.array(count as usize),
         Reply::Error(error) => encode_error(command, error, encoder),
         Reply::Nested(bytes) if command == DUMP || command == DEBUG => serialized(command, bytes, encoder),
-        Reply::Nested(bytes) => parts(bytes).for_each(|part| encode_part(command, part, encoder)),
+        Reply::Nested(bytes) => encode_parts(command, bytes, encoder),
         Reply::Page { count, .. } if command.is("dbsize") => encoder.integer(i64::from(count)),
         Reply::Page { cursor, count } => {
             encoder.array(2);
             encoder.bulk(itoa::Buffer::new().format(cursor).as_bytes());
             encoder.array(count as usize);
+        }
+    }
+}
+
+#[inline(never)]
+fn encode_parts(command: CommandId, mut bytes: &[u8], encoder: &mut Encoder<'_>) {
+    encoder.expect(bytes.len());
+    while !bytes.is_empty() {
+        // Most parts are values.
+        if let Some((len, rest)) = split_bulk_header(bytes) {
+            encoder.bulk_at_front(rest, len);
+            bytes = &rest[len..];
+        } else {
+            encode_part(command, Part::take(&mut bytes).expect("parts are whole"), encoder);
         }
     }
 }

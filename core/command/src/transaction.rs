@@ -73,6 +73,18 @@ pub struct Transaction {
     held_bytes: usize,
     /// The server fills it in as it queues commands.
     pub division: Division,
+    /// The same for the commands that name one key as their first argument, and could be part of a round.
+    pub plain: Vec<Plain>,
+}
+
+/// What decides whether a block with this command can exceed a size limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Plain {
+    pub command: CommandId,
+    /// An upper bound on its encoded size.
+    pub bytes: usize,
+    /// Whether its reply may hold values.
+    pub returns_values: bool,
 }
 
 /// What decides whether the commands of a block can be sent separately.
@@ -160,6 +172,13 @@ impl Transaction {
         count > 0
             && self.queued() == Some(count)
             && !(self.is_watching() || self.lost_watch || self.is_aborted)
+    }
+
+    /// Whether it writes, watches no key, and has only [plain](Transaction::plain) commands.
+    pub fn is_plain(&self) -> bool {
+        self.writes
+            && self.queued() == Some(self.plain.len())
+            && !(self.is_watching() || self.lost_watch || self.is_aborted || self.span.needs_session)
     }
 
     pub const fn has_scripts(&self) -> bool {

@@ -41,6 +41,7 @@
 //! | `shutdown` | stops the core gracefully |
 //! | `figures`, `reporter` | supply the admin port with this core's metrics |
 
+mod bounds;
 mod coordination;
 mod direct;
 mod dispatch;

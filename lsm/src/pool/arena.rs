@@ -184,6 +184,13 @@ impl Arena {
         }
     }
 
+    /// Replaces all but the last `kept_bytes` of the value of a record. The result must suit it.
+    pub fn overwrite_front(&mut self, at: Ref, stamp: Stamp, front: &[u8], kept_bytes: usize) {
+        let place = self.bytes_at_mut(at);
+        let bytes = Record::new(place).bytes();
+        record::write_front(&mut place[..bytes], stamp, front, kept_bytes);
+    }
+
     /// Moves a record to the open chunk.
     pub fn relocate(&mut self, from: Ref, keeps_spare: bool) -> Ref {
         let old = self.record(from);

@@ -186,18 +186,35 @@ pub(super) fn spare_for(value_len: usize) -> usize {
 #[inline(always)]
 pub(super) fn write<'p>(place: &'p mut [u8], stamp: Stamp, key_len: usize, cell: Cell<'_>) -> &'p mut [u8] {
     let value = cell.bytes();
-    assert!(value.len() < 1 << VALUE_BITS, "a value of {} bytes", value.len());
-    assert!(key_len < 1 << KEY_BITS, "a key of {key_len} bytes");
-    let spare = (place.len() - bytes_for(key_len, value.len())) / UNIT;
-    debug_assert!(spare < 1 << SPARE_BITS);
-    let lengths = value.len() as u64 | (key_len as u64) << VALUE_BITS | (spare as u64) << SPARE_SHIFT;
     let flags = stamp.flags | if matches!(cell, Cell::Tombstone) { TOMBSTONE } else { 0 };
-    let words = [stamp.at.0, u64::from(stamp.epoch) | u64::from(stamp.older.0) << 32, lengths | flags];
-    let (header, rest) = place.split_at_mut(HEADER_BYTES);
-    header.copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
-    let (key, rest) = rest.split_at_mut(key_len);
+    let (key, rest) =
+        write_header(place, Stamp { flags, ..stamp }, key_len, value.len()).split_at_mut(key_len);
     rest[..value.len()].copy_from_slice(value);
     key
+}
+
+/// Replaces all but the last `kept_bytes` of the value of the record that fills `place`.
+pub(super) fn write_front(place: &mut [u8], stamp: Stamp, front: &[u8], kept_bytes: usize) {
+    let (key_len, old_len) = (Record::new(place).key_len(), Record::new(place).value_len());
+    let value = &mut write_header(place, stamp, key_len, front.len() + kept_bytes)[key_len..];
+    if old_len - kept_bytes != front.len() {
+        value.copy_within(old_len - kept_bytes..old_len, front.len());
+    }
+    value[..front.len()].copy_from_slice(front);
+}
+
+/// Returns the bytes after the header.
+#[inline(always)]
+fn write_header(place: &mut [u8], stamp: Stamp, key_len: usize, value_len: usize) -> &mut [u8] {
+    assert!(value_len < 1 << VALUE_BITS, "a value of {value_len} bytes");
+    assert!(key_len < 1 << KEY_BITS, "a key of {key_len} bytes");
+    let spare = (place.len() - bytes_for(key_len, value_len)) / UNIT;
+    debug_assert!(spare < 1 << SPARE_BITS);
+    let lengths = value_len as u64 | (key_len as u64) << VALUE_BITS | (spare as u64) << SPARE_SHIFT;
+    let words = [stamp.at.0, u64::from(stamp.epoch) | u64::from(stamp.older.0) << 32, lengths | stamp.flags];
+    let (header, rest) = place.split_at_mut(HEADER_BYTES);
+    header.copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
+    rest
 }
 
 /// Sets or clears a flag of the record at the start of `bytes`.

@@ -27,6 +27,17 @@ struct Write<'a> {
     may_overwrite: bool,
 }
 
+/// The version of a head that a write has replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Previous {
+    /// It had a value, which was written at this timestamp.
+    Value(Timestamp),
+    /// It was deleted, or there was none.
+    Absent,
+    /// Only the tables can tell, or the row is an element.
+    Unknown,
+}
+
 /// What became of the record of a row.
 enum Updated {
     /// It was dirty in this epoch before, and has not moved.
@@ -43,19 +54,58 @@ impl Pool {
     /// # Panics
     /// When the active epoch has written a later version of the key.
     #[inline]
-    pub fn put(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>, may_overwrite: bool) {
-        {
+    pub fn put(&self, key: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>, may_overwrite: bool) -> Previous {
+        let previous = {
             let (inner, write) = (&mut *self.inner.borrow_mut(), Write { at, cell, may_overwrite });
             inner.last_at = inner.last_at.max(at);
             inner.active.longest_cell_bytes = inner.active.longest_cell_bytes.max(cell.bytes().len());
             inner.add_replay_nanos(REPLAY_ROW_NANOS + cell.bytes().len() as u64 / 2);
             if key::is_element(key) {
-                inner.put_element(key, write)
+                inner.put_element(key, write);
+                Previous::Unknown
             } else {
                 inner.put_head(key, hash, write)
             }
-        }
+        };
         self.budget.relieve(self);
+        previous
+    }
+
+    pub fn has_head(&self, key: &[u8], hash: u64) -> bool {
+        self.inner.borrow().find_head(key, hash).is_some()
+    }
+
+    /// Like [`Pool::put`] for a resident head, whose new cell is `front` and so many of the last bytes of its current one.
+    pub fn put_front(
+        &self,
+        key: &[u8],
+        hash: u64,
+        at: Timestamp,
+        (front, kept_bytes): (&[u8], usize),
+        may_overwrite: bool,
+    ) -> Previous {
+        let mut inner = self.inner.borrow_mut();
+        let old = inner.find_head(key, hash).expect("the head is resident");
+        let (record, len) = (inner.rows.record(old), front.len() + kept_bytes);
+        let stamp = record.stamp();
+        let is_replaceable = may_overwrite && stamp.at > self.retention.protected.get();
+        if stamp.epoch == inner.active.number && is_replaceable && record.suits(len) {
+            assert!(stamp.at <= at, "a version at {at} after one at {}", stamp.at);
+            inner.last_at = inner.last_at.max(at);
+            inner.active.longest_cell_bytes = inner.active.longest_cell_bytes.max(len);
+            inner.add_replay_nanos(REPLAY_ROW_NANOS);
+            inner.rows.overwrite_front(
+                old,
+                Stamp { at, flags: stamp.flags | USED, ..stamp },
+                front,
+                kept_bytes,
+            );
+            return Previous::Value(stamp.at);
+        }
+        let current = record.cell().bytes();
+        let cell = [front, &current[current.len() - kept_bytes..]].concat();
+        drop(inner);
+        self.put(key, hash, at, Cell::Inline(&cell), may_overwrite)
     }
 }
 
@@ -73,8 +123,13 @@ impl Inner {
     }
 
     #[inline(always)]
-    fn put_head(&mut self, key: &[u8], hash: u64, write: Write<'_>) {
-        let Some(old) = self.find_head(key, hash) else { return self.add_head(key, hash, write) };
+    fn put_head(&mut self, key: &[u8], hash: u64, write: Write<'_>) -> Previous {
+        let Some(old) = self.find_head(key, hash) else {
+            self.add_head(key, hash, write);
+            return if self.is_complete() { Previous::Absent } else { Previous::Unknown };
+        };
+        let record = self.rows.record(old);
+        let previous = if record.is_tombstone() { Previous::Absent } else { Previous::Value(record.at()) };
         match self.update(old, [key, &[]], write) {
             Updated::Again => {}
             Updated::First => {
@@ -86,6 +141,7 @@ impl Inner {
             Updated::Moved(new) => self.move_head(old, new, key, hash),
             Updated::Useless => unreachable!("only an element is new"),
         }
+        previous
     }
 
     #[inline(never)]

@@ -9,7 +9,7 @@ use pinion_wal::LogIndex;
 
 use super::gate::record_of;
 use super::waiting::{BatchLocation, BatchNumber, Point};
-use super::{Group, Moment, Pending, Proposed, refuse};
+use super::{Group, Moment, Pending, Proposed, Writer, refuse};
 use crate::clock::{Issued, NoTime};
 use crate::consensus::node::NotLeader;
 
@@ -131,8 +131,14 @@ impl Group {
         }
         self.written = true;
         let first_batch = self.pending.front().map(|pending| pending.number);
+        let is_guarded = self.pending.iter().take(batches).all(|pending| pending.batch.is_record());
         let entry = self.concatenate(batches, bytes);
         self.propose_entry(entry, first_batch, next, time_ms)?;
+        self.proposed
+            .back_mut()
+            .filter(|_| !is_guarded)
+            .into_iter()
+            .for_each(|it| it.writer = Writer::Unknown);
         Ok(())
     }
 
@@ -190,6 +196,7 @@ impl Group {
         self.proposed.push_back(Proposed {
             index,
             first_batch,
+            writer: Writer::Guarded,
             bytes,
             time_ms,
             sent: None,

@@ -223,6 +223,7 @@ fn a_key_that_one_read_saw_expired_is_not_found_by_the_next() {
         (group.stranded, group.ready_since) = (true, Some(Mono(0)));
         let (index, time_ms) = (LogIndex(4), 100);
         group.proposed.push_back(Proposed {
+            writer: super::Writer::Unknown,
             index,
             first_batch: is_batch.then_some(BatchNumber(0)),
             bytes: 0,

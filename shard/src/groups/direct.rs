@@ -131,6 +131,13 @@ impl Groups {
         apply.with_row(&key.prefetch, apply.published(), key.times_ms[0], bytes).ok()?
     }
 
+    /// The number of keys that a group has in a database, if it knows that and may answer at once.
+    pub fn key_count(&mut self, (group, epoch): (GroupId, u64), database: u8) -> Option<u64> {
+        let (at, visit) = self.visit(group, epoch).filter(|(_, visit)| !visit.checks_keys())?;
+        let apply = &self.members[at].group.machine.apply;
+        apply.key_count(database, apply.published(), visit.latest_ms)
+    }
+
     /// Starts the task of a [direct read](Groups::read_direct). A later turn replies to `to`.
     pub fn finish_later(&self, keys: &[DirectKey<'_>], task: PendingRead, to: ReplyTo) {
         self.members[keys[0].at].group.machine.await_disk(task, to, ReplyError::Corrupt);

@@ -13,7 +13,7 @@
 use std::cell::Cell;
 
 use pinion_io::planted;
-use pinion_state::{BatchBuf, Replies, ReplyError};
+use pinion_state::{BatchBuf, Key, KeySize, Replies, ReplyError};
 use pinion_wal::{GroupId, Wal};
 use smallvec::SmallVec;
 
@@ -48,6 +48,15 @@ impl Groups {
         self.member(group).is_none_or(|member| member.group.is_claimed(position, true))
     }
 
+    /// The size of a key that is not claimed, and the first round that may still change it. `None` if its row is not in
+    /// memory, or if a write outside the rounds may change it.
+    #[must_use]
+    pub fn applied_size(&self, group: GroupId, database: u8, key: &Key<'_>) -> Option<(KeySize, u64)> {
+        let group = &self.member(group)?.group;
+        let first_round = group.first_unapplied_round()?;
+        Some((group.machine.apply.key_size(database, key)?, first_round))
+    }
+
     /// The most bytes of a round with several batches, each with [`Wal::ENTRY_OVERHEAD_BYTES`].
     #[must_use]
     pub fn round_bytes_max(&self) -> usize {
@@ -62,7 +71,12 @@ impl Groups {
 
     /// Logs all batches of a round, or else refuses all. The caller has checked the [admission](Self::admission) of each
     /// group and key, and has passed no lock request or other batch to this core since.
-    pub fn append_round(&mut self, batches: &mut Vec<(GroupId, BatchBuf)>, out: &mut dyn Replies) {
+    pub fn append_round(
+        &mut self,
+        number: u64,
+        batches: &mut Vec<(GroupId, BatchBuf)>,
+        out: &mut dyn Replies,
+    ) {
         let mut places: SmallVec<usize, 16> = SmallVec::new();
         let mut commands = 0;
         let mut bytes = 0;
@@ -95,6 +109,8 @@ impl Groups {
             fits && members.iter().all(|&at| is_ready(&self.members[at].group))
         });
         let Some(reserved) = issued.map(Cell::new) else { return refuse_round(batches, out) };
+        let firsts =
+            SmallVec::<_, 16>::from_iter(members.iter().map(|&at| self.members[at].group.next_round_entry()));
         for (at, (_, batch)) in places.into_iter().zip(batches.drain(..)) {
             self.sample_batch(at, &batch);
             self.members[at].group.submit_unclaimed(batch, self.env.now.mono);
@@ -102,8 +118,9 @@ impl Groups {
         if is_atomic {
             self.env.wal.begin_atomic(bytes);
         }
-        for &at in &members {
+        for (&at, first) in members.iter().zip(firsts) {
             self.propose_and_log(at, Some(&reserved), out);
+            first.into_iter().for_each(|first| self.members[at].group.note_round(first, number));
             assert_eq!(self.members[at].group.pending_size().0, 0, "a part of a round was not proposed");
             if planted::is("round-spans-flushes") {
                 self.env.wal.flush(self.env.now.mono, true);

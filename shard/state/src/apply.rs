@@ -21,6 +21,7 @@ mod halt;
 mod hand_over;
 mod in_flight;
 mod journal;
+pub(crate) mod key_size;
 mod peek;
 mod prefetch;
 pub(crate) mod read;

@@ -1,6 +1,6 @@
 //! The census: what a replica knows about how many keys it has and when they expire.
 //!
-//! A write does not look up whether its key is new, so nobody can keep a plain counter. An index of
+//! A write does not read the disk to learn whether its key is new, so a [plain counter](tally) holds only at times. An index of
 //! deadlines would double the cost of every write with a TTL. The census does without both. It is
 //! derived from the rows, lives in memory, and is not replicated.
 //!
@@ -12,7 +12,7 @@
 //! | question | cost |
 //! |---|---|
 //! | about how many keys are there? | none |
-//! | exactly how many? | reads the slots that were written since the last count |
+//! | exactly how many? | none while that counter holds and no key may have expired; else it reads the slots that were written since the last count |
 //! | which keys have expired? | reads the segments that are due |
 //!
 //! Rows that were in tables when the replica opened are unknown until the *survey* has read them once.
@@ -26,19 +26,22 @@
 mod point;
 mod segments;
 mod snapshot;
+mod tally;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use pinion_lsm::Cell;
+use pinion_lsm::{Cell, Previous};
 pub use point::Point;
 use segments::{Count, SEGMENT_BYTES, Segments};
 use snapshot::Page;
 pub use snapshot::{Expired, Snapshot};
+use tally::Tally;
 
 use pinion_lsm::Timestamp;
 
 use crate::limits::{CENSUS_SAMPLE_SHIFT_MIN, CENSUS_SEGMENTS};
+use crate::replicated::FlushMarks;
 use crate::{Owned, Row, SLOT_COUNT, Slot};
 
 /// The expiry of a key without a TTL.
@@ -125,7 +128,7 @@ impl Unsurveyed {
 /// What is known about the keys from some point on.
 enum Known {
     /// There are this many up to the point.
-    Counted(KeyCount, Point),
+    Counted(Count, Point),
     /// Those up to the point must be read.
     Uncounted(Point),
 }
@@ -147,6 +150,9 @@ pub struct Census {
     /// The last flush. What was read before it must not be recorded.
     flushed_at: Timestamp,
     unsurveyed: VecDeque<Unsurveyed>,
+    /// By database. The others have the tally `other_tallies`.
+    tallies: Vec<Tally>,
+    other_tallies: Tally,
 }
 
 impl Census {
@@ -162,6 +168,8 @@ impl Census {
             slots: 0..SLOT_COUNT,
             databases: [0; 4],
             flushed_at: Timestamp::ZERO,
+            tallies: Vec::new(),
+            other_tallies: if has_tables { Tally::Unknown } else { Tally::empty(last) },
             unsurveyed: has_tables.then_some(everything).into_iter().collect(),
         }
     }
@@ -189,8 +197,18 @@ impl Census {
 
     /// Records a write to a row that is not an element row.
     #[inline]
-    pub fn note_write(&mut self, row: &[u8], at: Timestamp, cell: Cell<'_>) {
+    pub fn note_write(
+        &mut self,
+        row: &[u8],
+        (at, cell): (Timestamp, Cell<'_>),
+        previous: Previous,
+        marks: &FlushMarks,
+    ) {
         let Some(point) = Point::of_row(row) else { return };
+        let exists = matches!(cell, Cell::Inline(_));
+        if !(exists && matches!(previous, Previous::Value(_)) && marks.all().is_empty()) {
+            self.note_change(point, (at, exists), previous, marks);
+        }
         self.written[usize::from(point.slot().0) & (self.written.len() - 1)] = at;
         self.last_written = self.last_written.max(at);
         self.note_database(point.database());
@@ -200,6 +218,42 @@ impl Census {
         }
         if let Some(expiry_ms) = expiry_ms.filter(|expiry_ms| *expiry_ms != NEVER) {
             self.segments.hasten(point, expiry_ms);
+            self.tally(point.database()).note_expiry(expiry_ms);
+        }
+    }
+
+    #[inline(never)]
+    fn note_change(
+        &mut self,
+        point: Point,
+        (at, exists): (Timestamp, bool),
+        previous: Previous,
+        marks: &FlushMarks,
+    ) {
+        let existed = match previous {
+            Previous::Value(written) => {
+                Some(written >= marks.floor(point.database(), point.slot(), Timestamp::MAX))
+            }
+            Previous::Absent => Some(false),
+            Previous::Unknown => None,
+        };
+        if existed != Some(exists) {
+            self.tally(point.database()).note(at, point, existed.map(|_| if exists { 1 } else { -1 }));
+        }
+    }
+
+    fn tally(&mut self, database: u8) -> &mut Tally {
+        if self.tallies.len() <= usize::from(database) {
+            self.tallies.resize(usize::from(database) + 1, self.other_tallies.clone());
+        }
+        &mut self.tallies[usize::from(database)]
+    }
+
+    /// The number of keys in a database for a reader `at` a timestamp, if it is known and none has expired by `time_ms`.
+    pub fn keys(&self, database: u8, at: Timestamp, time_ms: u64) -> Option<u64> {
+        match self.tallies.get(usize::from(database)).unwrap_or(&self.other_tallies) {
+            Tally::Exact(exact) if exact.since <= at && time_ms <= exact.expiry_min_ms => Some(exact.keys),
+            _ => None,
         }
     }
 
@@ -261,6 +315,10 @@ impl Census {
     pub fn flush(&mut self, database: Option<u8>, at: Timestamp, stays_empty: bool) {
         let range = database.map_or(Point::FIRST..Point::END, Point::range_of);
         self.flushed_at = at;
+        match database {
+            Some(database) => *self.tally(database) = Tally::empty(at),
+            None => (self.tallies, self.other_tallies) = (Vec::new(), Tally::empty(at)),
+        }
         self.samples.retain(|other, _| database.is_some_and(|database| database != *other));
         self.unsurveyed.retain(|left| left.range.start < range.start || range.end < left.range.end);
         self.segments.clear(range, stays_empty.then(|| Count::of(at, &[])));
@@ -344,7 +402,7 @@ impl Census {
             let is_within = range.start <= segment.start && segment.end <= range.end;
             match count.filter(|count| is_within && self.holds(&segment, count, at, time_ms)) {
                 Some(count) if uncounted_end == range.start => {
-                    return Known::Counted(count.keys(), segment.end);
+                    return Known::Counted(count, segment.end);
                 }
                 Some(_) => break,
                 None if segment.end >= range.end => return Known::Uncounted(range.end),

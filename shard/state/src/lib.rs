@@ -42,6 +42,7 @@ pub mod snapshot;
 pub mod transaction;
 
 pub use apply::Prefetch;
+pub use apply::key_size::KeySize;
 pub use apply::read::{PendingRead, Prepared, Reading};
 pub use apply::{Apply, Committed, Halt, HaltCause};
 pub use batch::displaced::Displaced;

@@ -252,6 +252,11 @@ pub(crate) struct ExecLimits {
     pub assumes_full_blocks: bool,
     /// Whether scores and consumer groups behave as in current Redis, and not as in Redis 7.0.
     pub follows_current_redis: bool,
+    /// If only the header of a longer metadata row changes, the digest covers only this many of its bytes.
+    pub digested_header_bytes: usize,
+    /// The length of a JSON document. A longer one than the second limit is stored in pages.
+    pub document_bytes_max: usize,
+    pub unpaged_document_bytes_max: usize,
 }
 
 /// The newest behaviour version. This version executes every one from 1 on. The feature level in
@@ -281,6 +286,9 @@ impl ExecLimits {
             leaf_members: 1,
             assumes_full_blocks: false,
             follows_current_redis: false,
+            digested_header_bytes: usize::MAX,
+            document_bytes_max: 4 << 20,
+            unpaged_document_bytes_max: usize::MAX,
         };
         const SECOND: ExecLimits = ExecLimits {
             member_bytes_max: VALUE_BYTES_MAX,
@@ -293,7 +301,12 @@ impl ExecLimits {
             follows_current_redis: true,
             ..FIRST
         };
-        const THIRD: ExecLimits = SECOND;
+        const THIRD: ExecLimits = ExecLimits {
+            digested_header_bytes: 128,
+            document_bytes_max: crate::operation::json::DOCUMENT_BYTES_MAX,
+            unpaged_document_bytes_max: 8 << 10,
+            ..SECOND
+        };
         const LEVELS: [ExecLimits; EXEC_LEVEL as usize] = [FIRST, SECOND, THIRD];
         const _: () = assert!(LEVELS[LEVELS.len() - 1].reply_value_bytes_max == READ_BYTES_MAX);
         LEVELS[usize::from(level) - 1]

@@ -14,5 +14,7 @@ pub mod mapping;
 pub mod planted;
 pub mod task;
 mod time;
+mod vectors;
 
 pub use time::{Mono, SimClock, Ticks};
+pub use vectors::with_vectors;

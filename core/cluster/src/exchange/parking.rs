@@ -260,6 +260,11 @@ impl Exchange {
         !self.parked.is_empty()
     }
 
+    /// Whether a request waits for a key of one of its groups, in any database.
+    pub fn is_awaited(&mut self, group: GroupId, key: pinion_state::Key<'_>) -> bool {
+        self.parked.groups.get_mut(&group).is_some_and(|(_, queues)| !queues.names_of(key).is_empty())
+    }
+
     /// When a blocking request must go back to its sender.
     pub fn next_deadline(&self) -> Option<Mono> {
         self.parked.deadlines.first().map(|(until, _)| *until)

@@ -5,12 +5,13 @@
 
 use pinion_metrics::stages::Stage;
 use pinion_shard::{Admission, Groups};
-use pinion_state::operation::Program;
+use pinion_state::operation::keyspace::Query;
+use pinion_state::operation::{Encode, Program};
 use pinion_state::{BatchBuf, HEADER_BYTES, Keyspace};
 use pinion_wal::{GroupId, Wal};
-use rustc_hash::FxHashSet;
 
 use super::flight::{Flights, Recipient};
+use super::forecast::Forecasts;
 use super::outbound::{OutboundBuffer, Target};
 use super::{Collector, Context, Exchange};
 
@@ -29,9 +30,7 @@ pub(super) struct Round {
     /// The answers of the groups that were asked, by their places in the routes.
     admissions: Vec<Option<Admission>>,
     asked_places: Vec<u32>,
-    /// The positions of its keys. They move to the set when a read needs it.
-    keys: Vec<u64>,
-    key_set: FxHashSet<u64>,
+    forecasts: Forecasts,
     /// Memory for the finished batches.
     finished: Vec<(GroupId, BatchBuf)>,
 }
@@ -73,20 +72,13 @@ impl Exchange {
         if is_open && round.bytes + bytes > round.room_bytes { Admission::Throttled } else { admission }
     }
 
-    /// Notes a key that the next write of the round changes.
+    /// What the rounds do to their keys.
     #[inline]
-    pub fn note_round_key(&mut self, position: u64) {
-        self.round.keys.push(position);
+    pub const fn forecasts(&mut self) -> &mut Forecasts {
+        &mut self.round.forecasts
     }
 
-    /// Whether the round may write the key at this position.
-    pub fn round_has_key(&mut self, position: u64) -> bool {
-        let Round { keys, key_set, .. } = &mut self.round;
-        key_set.extend(keys.drain(..));
-        key_set.contains(&position)
-    }
-
-    /// Adds an admitted write to the round.
+    /// Adds an admitted command to the round.
     #[inline]
     pub fn join_round<W: Recipient>(
         &mut self,
@@ -102,7 +94,14 @@ impl Exchange {
             Program::Operation(operation) => {
                 buffer.push_operation(target, *operation, recipient, flights, spare)
             }
-            Program::Read(_) | Program::Reap(_) => unreachable!("a round has only the writes of clients"),
+            &Program::Read(read) => buffer.push_operation(
+                target,
+                Query { read }.encode().as_operation(),
+                recipient,
+                flights,
+                spare,
+            ),
+            Program::Reap(_) => unreachable!("a round has only the commands of clients"),
         };
         *bytes +=
             written.bytes + if written.position == 1 { HEADER_BYTES + Wal::ENTRY_OVERHEAD_BYTES } else { 0 };
@@ -135,11 +134,10 @@ impl<C: Collector> Context<'_, C> {
     fn end_round(&mut self) {
         let round = &mut self.state.round;
         round.asked_places.drain(..).for_each(|place| round.admissions[place as usize] = None);
-        round.keys.clear();
-        round.key_set.clear();
         if round.is_empty() {
-            return;
+            return round.forecasts.clear_round();
         }
+        let number = round.forecasts.end_round();
         round.buffer.expected_bytes = std::mem::take(&mut round.bytes) * 5 / 4 / round.buffer.batches.len();
         let parsed = self.clock.counter();
         self.spin_if_planted(parsed);
@@ -157,6 +155,6 @@ impl<C: Collector> Context<'_, C> {
             let timing = &mut self.collector.flights().get_mut(flight).timing;
             marks.into_iter().for_each(|(stage, ticks)| timing.mark(stage, ticks));
         }
-        self.owner.append_round(&mut round.finished, self.collector);
+        self.owner.append_round(number, &mut round.finished, self.collector);
     }
 }

@@ -67,6 +67,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "blmove",
+        class: Class::INFLATES.and(Class::TAKES),
         arity: 6,
         flags: "write denyoom noscript blocking",
         categories: "@write @list @slow @blocking",
@@ -81,7 +82,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "brpoplpush",
-        class: Class::TAKES,
+        class: Class::TAKES.and(Class::INFLATES),
         arity: 4,
         flags: "write denyoom noscript blocking",
         categories: "@write @list @slow @blocking",

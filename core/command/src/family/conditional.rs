@@ -6,6 +6,7 @@ use pinion_state::operation::keyspace::{Comparison, DelIf, Digest, MSetEx};
 
 use super::string::Options;
 use crate::action::Action;
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::movable::{Begin, Extent, KeySpec, KeyUse, Movable};
 use crate::parse::{Parsed, is, key, key_at};
@@ -55,6 +56,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "msetex",
+        class: Class::BOUNDED,
         arity: -4,
         flags: "write denyoom movablekeys",
         categories: "@write @string @slow",

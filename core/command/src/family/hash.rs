@@ -90,7 +90,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "hincrbyfloat",
-        class: Class::BOUNDED,
+        class: Class::BOUNDED.and(Class::INFLATES),
         arity: 4,
         flags: "write denyoom fast",
         categories: "@write @hash @fast",

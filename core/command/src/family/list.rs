@@ -109,7 +109,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lmpop",
-        class: Class::POPS,
+        class: Class::POPS.and(Class::BOUNDED),
         arity: -4,
         flags: "write movablekeys",
         categories: "@write @list @slow",
@@ -126,7 +126,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lmove",
-        class: Class::TAKES.and(Class::CHEAP).and(Class::BOUNDED),
+        class: Class::TAKES.and(Class::CHEAP).and(Class::BOUNDED).and(Class::INFLATES),
         arity: 5,
         flags: "write denyoom",
         categories: "@write @list @slow",
@@ -141,7 +141,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "rpoplpush",
-        class: Class::TAKES.and(Class::CHEAP).and(Class::BOUNDED),
+        class: Class::TAKES.and(Class::CHEAP).and(Class::BOUNDED).and(Class::INFLATES),
         arity: 3,
         flags: "write denyoom",
         categories: "@write @list @slow",
@@ -157,6 +157,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "lset",
+        class: Class::BOUNDED,
         arity: 4,
         flags: "write denyoom",
         categories: "@write @list @slow",

@@ -137,7 +137,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "zmpop",
-        class: Class::POPS,
+        class: Class::POPS.and(Class::BOUNDED),
         arity: -4,
         flags: "write movablekeys",
         keys: None,

@@ -120,6 +120,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "xtrim",
+        class: Class::BOUNDED,
         arity: -4,
         tips: "nondeterministic_output",
         keys: Keys::only("RW delete"),
@@ -212,6 +213,7 @@ pub(super) const ROWS: &[Spec] = &[
 const XGROUP: &[Spec] = &[
     Spec {
         name: "xgroup|create",
+        class: Class::BOUNDED,
         arity: -5,
         flags: "write denyoom",
         keys: second_argument("RW insert"),
@@ -222,6 +224,7 @@ const XGROUP: &[Spec] = &[
     },
     Spec {
         name: "xgroup|createconsumer",
+        class: Class::BOUNDED,
         arity: 5,
         flags: "write denyoom",
         keys: second_argument("RW insert"),
@@ -245,6 +248,7 @@ const XGROUP: &[Spec] = &[
     },
     Spec {
         name: "xgroup|destroy",
+        class: Class::BOUNDED,
         arity: 4,
         keys: second_argument("RW delete"),
         summary: "Removes a group with its consumers and pending entries",
@@ -257,6 +261,7 @@ const XGROUP: &[Spec] = &[
     Spec { name: "xgroup|help", parse: |_| Ok(Action::Local(Local::XGroupHelp)), ..HELP },
     Spec {
         name: "xgroup|setid",
+        class: Class::BOUNDED,
         arity: -5,
         keys: second_argument("RW update"),
         summary: "Sets the id after which a group continues",

@@ -5,6 +5,7 @@ use pinion_state::operation::keyspace::{Comparison, SetIf};
 use pinion_state::{Command, Expire, LcsAnswer, Read, SetWhen, is_float};
 
 use crate::action::{Action, KeyedKind};
+use crate::class::Class;
 use crate::error::CommandError;
 use crate::parse::{Parsed, integer, is, key};
 use crate::table::{EMPTY, Keys, Spec};
@@ -238,6 +239,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "setrange",
+        class: Class::INFLATES,
         arity: 4,
         flags: "write denyoom",
         categories: "@write @string @slow",
@@ -290,6 +292,7 @@ pub(super) const ROWS: &[Spec] = &[
     },
     Spec {
         name: "incrbyfloat",
+        class: Class::INFLATES,
         arity: 3,
         flags: "write denyoom fast",
         categories: "@write @string @fast",

@@ -125,6 +125,29 @@ impl<'a> Encoder<'a> {
         self.end();
     }
 
+    /// The first `len` of these bytes as a bulk. The bytes after them allow a copy of a fixed size, which needs no call.
+    #[inline(always)]
+    pub fn bulk_at_front(&mut self, bytes: &[u8], len: usize) {
+        match bytes.first_chunk::<64>() {
+            Some(front) if len <= front.len() => {
+                self.tagged(b'$', len as i64);
+                let end = self.out.len() + len;
+                self.out.extend_from_slice(front);
+                self.out.truncate(end);
+                self.end();
+            }
+            _ => self.bulk(&bytes[..len]),
+        }
+    }
+
+    /// Makes room for the replies that parts of so many bytes become.
+    #[inline]
+    pub fn expect(&mut self, bytes: usize) {
+        if bytes >= Self::EXACT_BYTES_MIN {
+            self.out.reserve_exact(bytes + bytes / 8);
+        }
+    }
+
     /// A number, written as a bulk.
     pub fn bulk_integer(&mut self, value: i64) {
         self.bulk(itoa::Buffer::new().format(value).as_bytes());

@@ -9,6 +9,7 @@
 //! here, and [waits or is queued](super::order).
 
 use pinion_cluster::exchange::execute::is_scan;
+use pinion_cluster::exchange::forecast::key_of;
 use pinion_cluster::waiter::Waiter;
 use pinion_command::transaction::Transaction;
 use pinion_command::{Action, Class, CommandId, KeyedKind, ReadMode, Replies};
@@ -31,7 +32,7 @@ const WINDOW_REPLY_BYTES: usize = 2 * LONG_BYTES;
 const SHORT_SCAN_BYTES_MAX: usize = 4 << 10;
 /// A larger MGET or EXISTS is queued, which lets other clients run in between.
 pub(super) const KEYS_MAX: usize = 1_024;
-const REPLY_BYTES_MAX: usize = 128 << 10;
+const REPLY_BYTES_MAX: usize = 1 << 20;
 /// The expected bytes of its reply per key.
 const KEY_REPLY_BYTES: usize = 96;
 
@@ -52,6 +53,7 @@ impl Core {
         let (may_spread, routes) = (matches!(action, Action::Keyed(_)), &self.cluster.routes);
         let is_read = match action {
             Action::Read(_) => true,
+            Action::BitField(field) => !field.writes,
             Action::Keyed(keyed) => {
                 matches!(keyed.kind, KeyedKind::MGet | KeyedKind::Exists) && keyed.len() <= KEYS_MAX
             }
@@ -179,6 +181,21 @@ impl Core {
         (done, must_queue)
     }
 
+    /// Answers DBSIZE on a standalone node, if this core has all groups and each knows its number of keys.
+    pub(super) fn count_keys_directly(&mut self, conn: ConnId) -> Option<i64> {
+        let (routes, database) = (&self.cluster.routes, self.connection(conn).session.client.database);
+        if self.cluster.peering.is_some() || self.settings.cores > 1 || !self.connection(conn).ring.is_empty()
+        {
+            return None;
+        }
+        self.owner.begin_window(false);
+        let counts = (0..routes.groups().len() as u32)
+            .map(|place| self.owner.key_count(routes.target_at(place), database));
+        let count = counts.sum::<Option<u64>>()?;
+        self.connections.router.counters.reads += 1;
+        Some(count.cast_signed())
+    }
+
     /// Adds the keys of a read to a window. Returns false if the read cannot be direct.
     #[inline(always)]
     fn add_keys<'a>(
@@ -196,7 +213,7 @@ impl Core {
                 let target = self.cluster.routes.target_at(self.cluster.routes.place_of(key.slot()));
                 is_direct = is_direct
                     && !(follows_writes
-                        && self.exchange.round_has_key(key.position().0)
+                        && self.exchange.forecasts().is_written(key_of(database, key.position().0))
                         && !pinion_io::planted::is("read-misses-open-round"))
                     && self.owner.add_direct(target, database, (key, operation.take()), keys);
             },
@@ -231,15 +248,18 @@ impl Core {
             (connection.order.run, connection.order.open_ended) = (Run::Local, Some(place));
         }
         self.owner.finish_later(keys, task, ReplyTo { core: self.settings.core, slot: flight, index });
-        self.owner.count_direct(read_of(&slot.action).as_ref(), keys);
+        self.owner.count_direct(read_of(&slot.action, &mut None).as_ref(), keys);
         true
     }
 }
 
 /// The read of an action that stays within one group.
 #[inline(always)]
-fn read_of<'a>(action: &'a Action<'_>) -> Option<Read<'a>> {
+fn read_of<'a>(action: &'a Action<'_>, buffer: &'a mut Option<Vec<u8>>) -> Option<Read<'a>> {
     match action {
+        Action::BitField(field) => {
+            Some(Read::BitField { key: field.key, fields: buffer.insert(field.packed()) })
+        }
         Action::Read(read) => Some(*read),
         Action::Operation(operation) => Some(Read::Operation { operation: operation.as_operation() }),
         _ => None,
@@ -254,7 +274,8 @@ fn answer<'a>(
     keys: &[DirectKey<'a>],
     (output, flight): (&mut Output<'_>, u32),
 ) -> Option<Stop> {
-    let (read, mut is_answered) = (read_of(&slot.action), false);
+    let mut buffer = None;
+    let (read, mut is_answered) = (read_of(&slot.action, &mut buffer), false);
     match &read {
         Some(read) => {
             let task = groups.read_direct(

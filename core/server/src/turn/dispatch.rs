@@ -78,7 +78,7 @@ impl Core {
             (Way::Handler, _) => self.act(conn, command, action, *request),
             (Way::RoundOfKeys, Action::Keyed(keyed)) => self.join_round_by_key(conn, command, keyed),
             (Way::Shares, Action::Keyed(keyed)) => self.divide_keys(conn, command, keyed),
-            (Way::Shares, _) => self.exec(conn, true),
+            (way @ (Way::Shares | Way::RoundOfBlock(_)), _) => self.exec(conn, &way),
             (_, Action::PubSub(ask)) => self.batch_message(conn, command, *ask, request),
             (way, _) => self.send_keys(conn, command, action, way),
         }
@@ -208,6 +208,9 @@ impl Core {
                     cursor,
                     ScanQuery { count, pattern: scan_pattern(&request), kind },
                 );
+            }
+            Action::DbSize if let Some(count) = self.count_keys_directly(conn) => {
+                self.connections.answer(conn, |encoder| encoder.integer(count));
             }
             Action::DbSize => self.sender().pages(conn, command, None),
             Action::Keys { pattern, kind } => self.sender().pages(conn, command, Some((pattern, kind))),

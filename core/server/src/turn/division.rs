@@ -37,7 +37,7 @@ const fn grows_string(action: &Action<'_>) -> bool {
 
 impl Core {
     /// Notes a queued command, if it could be a share of its block.
-    pub(super) fn note_queued(
+    pub(super) fn note_share(
         &mut self,
         conn: ConnId,
         command: CommandId,

@@ -2,7 +2,7 @@
 //!
 //! | way | when |
 //! |---|---|
-//! | a [direct read](super::direct) or a write in a [round](super::rounds) | this core has its group, and all outstanding commands are of these kinds |
+//! | a [direct read](super::direct) or a command in a [round](super::rounds) | this core has its group, and all outstanding commands are of these kinds |
 //! | a [window, or validated reads](super::spread) | it is part of a pipeline, and nothing else is outstanding |
 //! | [shares](super::division) of such a window | it is an MSET, a DEL or a simple MULTI block |
 //! | through the exchange, or a handler of its own | nothing is outstanding, or only commands of its [`Run`] |
@@ -27,9 +27,10 @@ use pinion_runtime::ConnId;
 use pinion_shard::Admission;
 
 use super::Core;
+use super::bounds::is_bounded;
 use super::dispatch::Resolved;
 use super::retry::{Access, access_of};
-use super::rounds::is_bounded;
+use super::rounds::Seat;
 use super::transaction::is_queued;
 use crate::connection::conn::WaitReason::{self, EarlierReplies};
 use crate::connection::conn::order::{Failed, Run, may_write};
@@ -48,8 +49,10 @@ const FRAMING_BYTES: usize = 8;
 
 /// How a command runs.
 pub(super) enum Way {
-    /// It joins the round, with the group at this place in the routes.
-    Round(u32),
+    /// It joins the round.
+    Round(Seat),
+    /// Its MULTI block does.
+    RoundOfBlock(Seat),
     /// It joins the round as one write per key.
     RoundOfKeys,
     /// It joins the window of its connection.
@@ -182,7 +185,7 @@ impl Core {
             && (self.is_strict(connection)
                 || is_bounded(command, action, request, self.connections.request_bytes()))
         {
-            match self.admit_to_round(action, request) {
+            match self.admit_to_round(conn, command, (action, request))? {
                 Ok(way) => return Ok(way),
                 Err(admission) => is_throttled = admission == Admission::Throttled,
             }

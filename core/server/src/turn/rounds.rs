@@ -1,39 +1,67 @@
-//! Adds the writes of pipelines to the [round](pinion_cluster::exchange::round) of this core.
+//! Adds the commands of pipelines to the [round](pinion_cluster::exchange::round) of this core.
 //!
-//! A write in a round is in the log before its result is known. So no write follows a command that may still fail for
-//! the size of its data, and the log holds at most one costly command of a connection. In the relaxed mode, such a
-//! command stays out of the round, so that it can overlap with others of its name.
+//! A write in a round is in the log before its result is known. So no write follows a command that is not
+//! [bounded](super::bounds). In the relaxed mode, such a command stays out of the round, so that it can overlap with
+//! others of its name.
+//!
+//! | it joins as | if |
+//! |---|---|
+//! | a write | all its keys are in one group |
+//! | a MULTI block | it also watches no key, and each of its commands has one key |
+//! | a blocking pop | it is certain to find an element, and no other client waits for its keys |
+//! | a read | it would otherwise wait for the writes before it |
 //!
 //! An MSET with keys in several groups joins as one SET per key. It stays atomic without locks: a round is logged as a
 //! whole, and every read waits for the durable writes to its keys. These SETs cannot fail, because they read no rows.
 //! A write that reads, such as DEL, could find a damaged row in one group after the others have applied their parts.
 
+use pinion_cluster::exchange::forecast::{Effect, Forecast, key_of};
 use pinion_cluster::exchange::round::WRITE_OVERHEAD_BYTES;
-use pinion_cluster::waiter::Waiter;
-use pinion_command::{Action, Class, CommandId, Keyed, KeyedKind};
+use pinion_cluster::waiter::{SequenceNumber, Waiter};
+use pinion_command::transaction::{Plain, ReplyPlan};
+use pinion_command::{Action, Awaited, Blocking, Class, CommandId, Keyed, KeyedKind, TransactionAsk};
+use pinion_io::planted;
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_shard::Admission;
-use pinion_state::operation::Program;
-use pinion_state::{Command, Expire, Key, Keyspace, SetWhen};
+use pinion_state::members::Level;
+use pinion_state::operation::{OperationBuf, Program, Supply};
+use pinion_state::{Command, Expire, Key, KeyType, Keyspace, SetWhen};
 use smallvec::SmallVec;
 
 use super::Core;
-use super::order::{BATCHED_BYTES_MAX, Way, written_bytes};
-use crate::connection::conn::Connection;
+use super::bounds::{COST_MAX, SMALL_BYTES, cost, effect, fits_round, is_bounded, is_loggable_read};
+use super::order::{Choice, Way};
 use crate::connection::conn::order::Run;
 use crate::connection::conn::takes::is_take;
+use crate::connection::conn::{Connection, WaitReason};
 use crate::connection::gathering::Shape;
 
 /// The encoding of a command adds at most this much to each argument.
 const ARGUMENT_GROWTH_BYTES: usize = 16;
 
-/// A request within both bounds is far below the limit on written bytes.
-const SMALL_ARGUMENTS: usize = 16;
-const SMALL_BYTES: usize = 1 << 20;
+/// The same for each command of a block.
+const STEP_GROWTH_BYTES: usize = 64;
 
 /// A command with more keys is not divided.
 const DIVIDED_KEYS_MAX: usize = 512;
+/// A block with more commands joins no round.
+const BLOCK_COMMANDS_MAX: usize = 1_024;
+
+/// Where a command joins the round.
+#[derive(Clone, Copy)]
+pub(super) struct Seat {
+    /// The place of its group in the routes.
+    place: u32,
+    /// Whether later writes need not wait for its result.
+    is_bounded: bool,
+    is_read: bool,
+}
+
+/// The way of a command that joins the round, or why it does not.
+type Admitted = Result<Way, Admission>;
+
+type Keys<'a> = SmallVec<Key<'a>, 4>;
 
 /// The command of an action, if it may join a round as one write per key.
 #[inline(always)]
@@ -42,41 +70,9 @@ fn divisible<'r, 'a>(action: &'r Action<'a>) -> Option<&'r Keyed<'a>> {
     (keyed.kind == KeyedKind::MSet && keyed.len() <= DIVIDED_KEYS_MAX).then_some(keyed)
 }
 
-/// Whether an action is a write that a round can hold.
 #[inline(always)]
-pub(super) fn fits_round(action: &Action<'_>) -> bool {
-    match action {
-        Action::Write(_) => true,
-        Action::Keyed(keyed) => matches!(keyed.kind, KeyedKind::Del | KeyedKind::MSet | KeyedKind::MSetNx),
-        Action::BitField(field) => field.writes,
-        Action::Operation(operation) => {
-            let operation = operation.as_operation();
-            operation.writes()
-                && !(operation.can_run_in_steps() || operation.swaps_databases() || operation.has_pattern())
-        }
-        _ => false,
-    }
-}
-
-/// Whether the request of a write shows that it cannot exceed a size limit.
-#[inline]
-pub(super) fn is_bounded(
-    command: CommandId,
-    action: &Action<'_>,
-    request: &Request<'_>,
-    bytes: usize,
-) -> bool {
-    let is_small = request.len() <= SMALL_ARGUMENTS && bytes <= SMALL_BYTES;
-    let has_bounded_work = match action {
-        Action::Operation(_) => {
-            command.has(Class::BOUNDED) && (request.len() == 2 || !command.has(Class::POPS))
-        }
-        // Each field may rewrite another piece of the string.
-        Action::BitField(_) => is_small,
-        // A string may be longer than the longest reply.
-        _ => !is_take(command, action) && !command.has(Class::COPIES),
-    };
-    has_bounded_work && (is_small || written_bytes(command, request) <= BATCHED_BYTES_MAX)
+fn supply_of(action: &Action<'_>) -> Supply {
+    if let Action::Operation(operation) = action { operation.as_operation().supply() } else { Supply::Other }
 }
 
 impl Core {
@@ -103,27 +99,78 @@ impl Core {
 
     /// Appends the round if the current request might not fit into it.
     #[inline]
-    pub(super) fn make_room_in_round(&mut self, action: &Action<'_>, request: &Request<'_>) {
-        if self.exchange.is_round_full(&self.owner, self.encoded_bytes(action, request)) {
+    pub(super) fn make_room_in_round(&mut self, conn: ConnId, action: &Action<'_>, request: &Request<'_>) {
+        let bytes = match action {
+            Action::Transaction(TransactionAsk::Exec) => self.plain_block_bytes(conn).unwrap_or(0),
+            _ => self.encoded_bytes(action, request),
+        };
+        if self.exchange.is_round_full(&self.owner, bytes) {
             self.exchange().append_round();
         }
     }
 
-    /// The way of a write that may join the round.
+    /// Decides whether a command joins the round. If it does, its effects are noted.
     #[inline(always)]
     pub(super) fn admit_to_round(
         &mut self,
-        action: &Action<'_>,
-        request: &Request<'_>,
-    ) -> Result<Way, Admission> {
-        if !fits_round(action) {
-            return Err(Admission::Closed);
-        }
+        conn: ConnId,
+        command: CommandId,
+        (action, request): (&Action<'_>, &Request<'_>),
+    ) -> Choice<Admitted> {
         let bytes = self.encoded_bytes(action, request);
-        let Some(key) = action.only_key() else { return self.admit_several(action, bytes) };
-        let place = self.admit_key(&key, bytes)?;
-        self.exchange.note_round_key(key.position().0);
-        Ok(Way::Round(place))
+        if !fits_round(action) {
+            return self.admit_other(conn, command, (action, request), bytes);
+        }
+        let is_bounded = is_bounded(command, action, request, self.connections.request_bytes());
+        let Some(key) = action.only_key().filter(|_| is_bounded) else {
+            return Ok(self.admit_write(conn, command, (action, request), is_bounded));
+        };
+        Ok(self.admit_key(&key, bytes).map(|place| {
+            self.note_effect(conn, &key, effect(command, request, bytes, supply_of(action)));
+            Way::Round(Seat { place, is_bounded, is_read: false })
+        }))
+    }
+
+    #[inline(always)]
+    fn note_effect(&mut self, conn: ConnId, key: &Key<'_>, effect: Effect) {
+        let key = key_of(self.connection(conn).session.client.database, key.position().0);
+        self.exchange.forecasts().note(key, effect);
+    }
+
+    /// What a key that was admitted to the group at `place` will hold, for a pop of this type.
+    fn forecast(&mut self, conn: ConnId, (place, key): (u32, &Key<'_>), kind: KeyType) -> Option<Forecast> {
+        let database = self.connection(conn).session.client.database;
+        let mut applied = self.owner.applied_size(self.cluster.routes.at(place).group, database, key)?;
+        if planted::is("forecast-misses-earlier-rounds") {
+            applied.1 = u64::MAX;
+        }
+        self.exchange.forecasts().of(key_of(database, key.position().0), applied, kind)
+    }
+
+    /// Whether the keys of some commands are so small that they are bounded together. `steps` has each key with the
+    /// number of arguments of its command, and with what else decides its cost.
+    fn are_small<'k>(
+        &mut self,
+        conn: ConnId,
+        place: u32,
+        steps: impl Iterator<Item = (Key<'k>, usize, Plain)>,
+    ) -> bool {
+        // The commands may have grown each of the keys by all their arguments.
+        let (mut total, mut costly_bytes, mut added) = (0, 0, [0, 0]);
+        for (key, arguments, Plain { command, bytes, returns_values }) in steps {
+            let forecast =
+                command.has(Class::PROPORTIONAL).then(|| self.forecast(conn, (place, &key), KeyType::List));
+            let Some(mut forecast) = forecast.flatten() else { return false };
+            added = [added[0] + bytes as u64, added[1] + arguments as u64];
+            (forecast.bytes_max, forecast.elements_max) =
+                (forecast.bytes_max + added[0], forecast.elements_max + added[1]);
+            total += cost(&forecast, key.bytes().len(), arguments, returns_values);
+            if total > COST_MAX {
+                return false;
+            }
+            costly_bytes += if command.has(Class::CHEAP) { 0 } else { forecast.bytes_max };
+        }
+        costly_bytes == 0 || self.connection_mut(conn).add_costly(costly_bytes)
     }
 
     /// The place of a key's group in the routes, if a write of so many `bytes` to that key may join the round.
@@ -147,55 +194,222 @@ impl Core {
         interest.new_keys || interest.expiry
     }
 
+    /// The place of the group of all keys. It is `None` if they have several groups.
+    fn admit_keys(&mut self, keys: &[Key<'_>], bytes: usize) -> Result<Option<u32>, Admission> {
+        let (first, others) = keys.split_first().ok_or(Admission::Closed)?;
+        let place = self.admit_key(first, bytes)?;
+        let mut is_one_group = true;
+        for key in others {
+            is_one_group &= self.admit_key(key, bytes)? == place;
+        }
+        Ok(is_one_group.then_some(place))
+    }
+
+    /// Admits a write that has several keys, or that is bounded only if they are small.
     #[inline(never)]
-    fn admit_several(&mut self, action: &Action<'_>, bytes: usize) -> Result<Way, Admission> {
+    fn admit_write(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        (action, request): (&Action<'_>, &Request<'_>),
+        is_bounded: bool,
+    ) -> Admitted {
+        let (bytes, mut keys) = (self.encoded_bytes(action, request), Keys::new());
+        action.for_each_key(|key| keys.push(key));
         let may_divide = divisible(action).is_some()
             && !self.do_sets_read_rows()
             && bytes + WRITE_OVERHEAD_BYTES <= self.owner.round_bytes_max();
-        let (mut way, mut positions) = (Ok(None), SmallVec::<u64, 16>::new());
-        action.for_each_key(|key| {
-            let Ok(before) = &way else { return };
-            positions.push(key.position().0);
-            way = self.admit_key(&key, bytes).and_then(|place| match before {
-                None => Ok(Some(Way::Round(place))),
-                Some(Way::Round(first)) if *first == place => Ok(Some(Way::Round(place))),
-                _ if may_divide => Ok(Some(Way::RoundOfKeys)),
-                _ => Err(Admission::Closed),
-            });
-        });
-        let way = way?.ok_or(Admission::Closed)?;
-        positions.into_iter().for_each(|position| self.exchange.note_round_key(position));
+        let way = match self.admit_keys(&keys, bytes)? {
+            Some(place) => {
+                let plain = Plain { command, bytes, returns_values: is_take(command, action) };
+                let steps = keys.iter().map(|key| (*key, request.len(), plain));
+                let is_bounded = is_bounded || self.are_small(conn, place, steps);
+                Way::Round(Seat { place, is_bounded, is_read: false })
+            }
+            None if may_divide => Way::RoundOfKeys,
+            None => return Err(Admission::Closed),
+        };
+        // A push that is not bounded may fail.
+        let effect =
+            effect(command, request, bytes, if is_bounded { supply_of(action) } else { Supply::Other });
+        keys.iter().for_each(|key| self.note_effect(conn, key, effect));
         Ok(way)
     }
 
-    /// Adds an admitted write to the round.
+    /// Admits a blocking pop, a MULTI block or a read.
+    #[inline(never)]
+    fn admit_other(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        (action, request): (&Action<'_>, &Request<'_>),
+        bytes: usize,
+    ) -> Choice<Admitted> {
+        match action {
+            Action::Blocking(blocking) => {
+                return Ok(self.admit_pop(conn, command, (blocking, request), bytes));
+            }
+            Action::Transaction(TransactionAsk::Exec) => return Ok(self.admit_block(conn)),
+            _ => {}
+        }
+        let connection = self.connection(conn);
+        // Tracking must begin before the read, which the round would not ensure.
+        let may_log = connection.awaits_writes()
+            && connection.session.client.tracking.is_none()
+            && self.level() >= Level::RELEASE_0_4
+            && is_loggable_read(command, action);
+        let Some(key) = action.only_key().filter(|_| may_log) else { return Ok(Err(Admission::Closed)) };
+        let place = match self.admit_key(&key, bytes) {
+            Ok(place) if self.connection_mut(conn).order.may_log_read(Run::Local) => place,
+            Ok(_) => return Ok(Err(Admission::Closed)),
+            Err(admission) => return Ok(Err(admission)),
+        };
+        // It cannot run again, so it counts as a take.
+        match self.connections.router.may_take(conn) {
+            true => Ok(Ok(Way::Round(Seat { place, is_bounded: true, is_read: true }))),
+            false => Err(WaitReason::EarlierReplies),
+        }
+    }
+
+    fn admit_pop(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        (blocking, request): (&Blocking, &Request<'_>),
+        bytes: usize,
+    ) -> Admitted {
+        let (operation, mut keys) = (blocking.operation.as_operation(), Keys::new());
+        let (supply, kind) = match (operation.supply(), &blocking.awaited) {
+            (Supply::Other, _) => return Err(Admission::Closed),
+            (supply, Awaited::List) => (supply, KeyType::List),
+            (supply, _) => (supply, KeyType::SortedSet),
+        };
+        operation.for_each_key(|key| keys.push(key));
+        let place = self.admit_keys(&keys, bytes)?.ok_or(Admission::Closed)?;
+        let (group, sources) = (self.cluster.routes.at(place).group, &keys[..blocking.key_count as usize]);
+        let has_element =
+            |key| self.forecast(conn, (place, key), kind).is_some_and(|forecast| forecast.elements_min > 0);
+        if !sources.iter().any(has_element) || sources.iter().any(|key| self.exchange.is_awaited(group, *key))
+        {
+            return Err(Admission::Closed);
+        }
+        keys.iter().for_each(|key| self.note_effect(conn, key, effect(command, request, bytes, supply)));
+        Ok(Way::Round(Seat { place, is_bounded: true, is_read: false }))
+    }
+
+    /// Notes a queued command, if its block could join a round.
+    pub(super) fn note_plain(
+        &mut self,
+        conn: ConnId,
+        command: CommandId,
+        (action, request): (&Action<'_>, &Request<'_>),
+    ) {
+        let is_read = is_loggable_read(command, action);
+        if !self.keeps_local_order(self.connection(conn)) || !is_read && !fits_round(action) {
+            return;
+        }
+        let has_one_key = match action {
+            Action::Keyed(keyed) => keyed.len() == 1,
+            _ => action.only_key().is_some_and(|key| request.get(1) == Some(key.bytes())),
+        };
+        let bytes = self.encoded_bytes(action, request) + STEP_GROWTH_BYTES;
+        let plain = Plain { command, bytes, returns_values: is_read || is_take(command, action) };
+        if let Some(transaction) = self.connection_mut(conn).transaction.as_deref_mut()
+            && has_one_key
+            && transaction.plain.len() < BLOCK_COMMANDS_MAX
+        {
+            transaction.plain.push(plain);
+        }
+    }
+
+    /// An upper bound on the encoded size of the open block, if it could join a round.
+    #[inline(never)]
+    fn plain_block_bytes(&self, conn: ConnId) -> Option<usize> {
+        let block = self.connections.transaction(conn).filter(|block| block.is_plain())?;
+        Some(block.plain.iter().map(|plain| plain.bytes).sum()).filter(|&bytes| bytes <= SMALL_BYTES)
+    }
+
+    fn admit_block(&mut self, conn: ConnId) -> Admitted {
+        let bytes = self.plain_block_bytes(conn).ok_or(Admission::Closed)?;
+        let block = self.connection_mut(conn).transaction.take().expect("it is plain");
+        let admit = |core: &mut Self| {
+            if core.is_spread(block.span()) {
+                return Err(Admission::Closed);
+            }
+            let keys = Keys::from_iter(block.requests().map(|request| Key::new(request.arg(1))));
+            let place = core.admit_keys(&keys, bytes)?.ok_or(Admission::Closed)?;
+            let steps = || keys.iter().zip(block.requests()).zip(&block.plain);
+            let sized = steps().map(|((key, request), plain)| (*key, request.len(), *plain));
+            let is_bounded = core.are_small(conn, place, sized);
+            for ((key, request), plain) in steps() {
+                core.note_effect(conn, key, effect(plain.command, &request, plain.bytes, Supply::Other));
+            }
+            Ok(Way::RoundOfBlock(Seat { place, is_bounded, is_read: false }))
+        };
+        let way = admit(self);
+        self.connection_mut(conn).transaction = Some(block);
+        way
+    }
+
+    /// Adds an admitted command to the round.
     #[inline(always)]
     pub(super) fn join_round(
         &mut self,
         conn: ConnId,
         command: CommandId,
         (action, request): (&Action<'_>, &Request<'_>),
-        place: u32,
+        seat: Seat,
     ) {
-        let is_bounded = is_bounded(command, action, request, self.connections.request_bytes());
-        let router = &mut self.connections.router;
-        let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
-        connection.begin_command(command, request, self.clock.tracking);
-        let sequence = connection.ring.take_place(connection.arrivals.ticks());
-        connection.order.run = Run::Local;
-        connection.order.open_ended = (!is_bounded).then_some(sequence);
-        let waiter = Waiter::Conn { conn, place: sequence, command };
-        let (target, keyspace) =
-            (self.cluster.routes.target_at(place), Keyspace::of_database(connection.session.client.database));
-        connection.wrote(target.0);
+        let keeps_arguments = self.clock.tracking;
+        let connection = self.connection_mut(conn);
+        connection.begin_command(command, request, keeps_arguments);
+        let place = connection.ring.take_place(connection.arrivals.ticks());
         action.with_program(
             #[inline(always)]
-            |write| self.exchange.join_round((target, keyspace), write, waiter, &mut router.flights),
+            |program| self.take_seat((conn, place), seat, program, Waiter::Conn { conn, place, command }),
         );
-        router.counters.writes += 1;
         if self.connections.is_monitored() {
             self.connections.show(conn, command, request);
         }
+    }
+
+    /// Adds an admitted block to the round.
+    pub(super) fn join_round_as_block(
+        &mut self,
+        conn: ConnId,
+        (command, plan): (CommandId, ReplyPlan),
+        block: &OperationBuf,
+        seat: Seat,
+    ) {
+        let (block, place) = (block.as_operation(), self.connection(conn).ring.next_place());
+        self.connections.portion().take_unpacked(block.bytes().len());
+        let gathering = self.connections.gather(conn, command, Shape::Exec(plan), 1);
+        self.take_seat((conn, place), seat, &Program::Operation(block), Waiter::Part { gathering, part: 0 });
+    }
+
+    /// Adds the program of the command at this place of its pipeline.
+    #[inline(always)]
+    fn take_seat(
+        &mut self,
+        (conn, place): (ConnId, SequenceNumber),
+        seat: Seat,
+        program: &Program<'_>,
+        waiter: Waiter,
+    ) {
+        let router = &mut self.connections.router;
+        let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
+        connection.order.run = Run::Local;
+        connection.order.open_ended = (!seat.is_bounded).then_some(place);
+        if seat.is_read {
+            router.counters.reads += 1;
+        } else {
+            router.counters.writes += 1;
+            connection.order.reads_in_a_row = 0;
+        }
+        let keyspace = Keyspace::of_database(connection.session.client.database);
+        let target = self.cluster.routes.target_at(seat.place);
+        connection.wrote(target.0);
+        self.exchange.join_round((target, keyspace), program, waiter, &mut router.flights);
     }
 
     /// Adds one write to the round for each key of an admitted MSET.
@@ -204,7 +418,8 @@ impl Core {
         let gathering = self.connections.gather(conn, command, Shape::AllOk, keyed.len());
         let (router, routes) = (&mut self.connections.router, &self.cluster.routes);
         let connection = router.conns.get_mut(conn).expect("a command comes from a connection");
-        (connection.order.run, connection.order.open_ended) = (Run::Local, None);
+        (connection.order.run, connection.order.open_ended, connection.order.reads_in_a_row) =
+            (Run::Local, None, 0);
         let keyspace = Keyspace::of_database(connection.session.client.database);
         for index in 0..keyed.len() {
             let mut items = keyed.items(index);

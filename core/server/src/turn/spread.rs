@@ -11,7 +11,7 @@ use pinion_cluster::coordinator::{Job, Position};
 use pinion_cluster::exchange::prepared::{WINDOW_BYTES_MAX, WindowWrite};
 use pinion_cluster::routing::route::Route;
 use pinion_cluster::waiter::Waiter;
-use pinion_command::{Action, Class, CommandId, Keyed, KeyedKind, Span};
+use pinion_command::{Action, CommandId, Keyed, KeyedKind, Span};
 use pinion_protocol::resp::Request;
 use pinion_runtime::ConnId;
 use pinion_state::members::Level;
@@ -21,8 +21,8 @@ use pinion_state::{Command, Expire, Keyspace, Read, SetWhen};
 use smallvec::SmallVec;
 
 use super::Core;
+use super::bounds::{fits_round, is_bounded, is_loggable_read};
 use super::order::Way;
-use super::rounds::{fits_round, is_bounded};
 use crate::connection::conn::Connection;
 use crate::connection::conn::order::Run;
 
@@ -112,8 +112,8 @@ impl Core {
         joins.then_some((Run::Window, Way::Window(span)))
     }
 
-    /// Whether a read joins the open window of its connection. Its reply must be one value, which can be streamed.
-    /// It counts as a [take](crate::connection::conn::takes), because it cannot run again.
+    /// Whether a read joins the open window of its connection. It
+    /// counts as a [take](crate::connection::conn::takes), because it cannot run again.
     #[inline]
     fn admits_read_to_window(
         &mut self,
@@ -121,10 +121,9 @@ impl Core {
         command: CommandId,
         (action, request): (&Action<'_>, &Request<'_>),
     ) -> bool {
-        self.connection_mut(conn).order.may_log_read()
+        self.connection_mut(conn).order.may_log_read(Run::Window)
             && self.owner.uses_epochs()
-            && command.has(Class::CHEAP)
-            && matches!((action, request.len()), (Action::Read(_) | Action::Operation(_), ..=3))
+            && is_loggable_read(command, action)
             && self.has_room_in_run(conn, Run::Window, action, request)
             && self.connections.router.may_take(conn)
     }

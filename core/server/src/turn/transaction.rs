@@ -12,6 +12,7 @@ use pinion_state::operation::keyspace::Watch;
 use pinion_state::operation::{Encode, Sequence};
 
 use super::Core;
+use super::order::Way;
 use crate::connection::conn::{ClientNames, Fence};
 use crate::connection::gathering::Shape;
 
@@ -40,7 +41,7 @@ impl Core {
             (TransactionAsk::Exec, false) => "ERR EXEC without MULTI",
             (TransactionAsk::Discard, false) => "ERR DISCARD without MULTI",
             (TransactionAsk::Once(_), _) => "ERR PINION ONCE works only inside MULTI",
-            (TransactionAsk::Exec, true) => return self.exec(conn, false),
+            (TransactionAsk::Exec, true) => return self.exec(conn, &Way::Handler),
             (TransactionAsk::Watch, false) => return self.watch(conn, &request),
             (TransactionAsk::Multi | TransactionAsk::Discard | TransactionAsk::Unwatch, _) => {
                 match ask {
@@ -65,7 +66,10 @@ impl Core {
         let queue = |transaction: &mut Transaction| transaction.queue(command, request, action);
         match self.connections.grow_transaction(conn, queue) {
             Ok(()) => {
-                action.into_iter().for_each(|action| self.note_queued(conn, command, action, request));
+                if let Some(action) = action {
+                    self.note_plain(conn, command, (action, request));
+                    self.note_share(conn, command, action, request);
+                }
                 self.connections.answer(conn, |encoder| encoder.simple("QUEUED"));
             }
             Err(error) => self.connections.refuse(conn, &error),
@@ -121,7 +125,7 @@ impl Core {
         }
     }
 
-    pub(super) fn exec(&mut self, conn: ConnId, is_divided: bool) {
+    pub(super) fn exec(&mut self, conn: ConnId, way: &Way) {
         let transaction = self.connections.take_transaction(conn).expect("MULTI has opened it");
         if transaction.is_aborted() {
             let text = b"EXECABORT Transaction discarded because of previous errors.";
@@ -182,7 +186,10 @@ impl Core {
                 let job = self.script_job(conn, watches, &mut steps.into_iter());
                 self.submit_block(conn, EXEC, guarded(self, job), plan);
             }
-            Ok(Execution::Remote(operation, plan)) if is_divided => {
+            Ok(Execution::Remote(operation, plan)) if let Way::RoundOfBlock(seat) = *way => {
+                self.join_round_as_block(conn, (EXEC, plan), &operation, seat);
+            }
+            Ok(Execution::Remote(operation, plan)) if matches!(way, Way::Shares) => {
                 if self.redirect_span(conn, transaction.span()) {
                     return;
                 }

@@ -146,13 +146,13 @@ impl Core {
         self.is_full_turn = true;
         self.connections.begin_request(conn, span.clone(), input_bytes);
         if let Ok((_, action)) = resolved {
-            self.make_room_in_round(action, request);
+            self.make_room_in_round(conn, action, request);
         }
         self.check_growth(request, resolved);
         match (self.choose_way(conn, request, resolved), &*resolved) {
             (Err(reason), _) => return ControlFlow::Break(Progress::Wait(span.start, reason)),
-            (Ok(Way::Round(place)), Ok((command, action))) => {
-                self.join_round(conn, *command, (action, request), place);
+            (Ok(Way::Round(seat)), Ok((command, action))) => {
+                self.join_round(conn, *command, (action, request), seat);
                 return ControlFlow::Continue(());
             }
             (Ok(way), Ok((command, action))) => self.dispatch(conn, *command, (action, request), way),

@@ -1,6 +1,7 @@
 //! The order of pipelines within the log of one core: direct reads and rounds.
 
 mod chains;
+mod forecasts;
 
 use pinion_protocol::resp::reply::Value;
 use pinion_state::{Key, SLOT_COUNT};

@@ -11,8 +11,9 @@ use crate::apply::halt::HaltCause;
 use crate::command::execute::Env;
 use crate::command::operation::keyspace::Write;
 use crate::command::operation::{Operation, Program};
+use crate::members::Level;
 use crate::replicated::rounds::Vote;
-use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo, Role};
+use crate::{Batch, BatchError, Command, Control, HEADER_BYTES, Header, Identity, Kind, ReplyTo};
 
 /// An entry that is being decoded.
 pub(super) struct Reading {
@@ -63,7 +64,7 @@ pub(super) struct Item {
 
 /// A decoded item.
 pub(super) enum Work<'d> {
-    /// Only a commit epoch has a [`Program::Read`].
+    /// A [`Program::Read`] is logged only to keep its place in a pipeline.
     Program(Program<'d>),
     /// Any control but `Reap`, which is a program.
     Control(Control<'d>),
@@ -99,12 +100,11 @@ impl Item {
             && matches!(Command::open(&data[self.span.clone()]), Ok(Command::Del { keys }) if keys.iter().next().is_none())
     }
 
-    /// Whether it is a read that is logged only to keep its place in a commit epoch.
+    /// Whether it is a read that is logged only to keep its place in a pipeline.
     #[inline]
-    fn is_read_in_epoch(&self, operation: Operation<'_>, data: &[u8]) -> bool {
-        self.is_identified
-            && !operation.writes()
-            && self.identity(data).is_some_and(|identity| identity.role == Role::Committed)
+    fn is_logged_read(&self, operation: Operation<'_>) -> bool {
+        !(operation.is_block() || operation.writes() || operation.is_transaction_message())
+            && self.env.level >= Level::RELEASE_0_4.exec_level()
     }
 
     /// Decodes the item. `data` is its entry.
@@ -124,7 +124,7 @@ impl Item {
         };
         match work {
             Ok(Work::Program(program)) if self.is_displaced => Ok(Work::Displaced(program)),
-            Ok(Work::Program(Program::Operation(operation))) if self.is_read_in_epoch(operation, data) => {
+            Ok(Work::Program(Program::Operation(operation))) if self.is_logged_read(operation) => {
                 // Nobody awaits it in a replay.
                 Ok(if self.is_reported {
                     Work::Program(Program::Read(operation.as_read()))

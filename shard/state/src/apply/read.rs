@@ -326,6 +326,12 @@ impl Apply {
                 let (page, pattern) = (page(cursor), pattern.to_vec());
                 Some(PendingRead::new(async move { page.scan(count, &pattern, kind).await }))
             }
+            Read::DbSize { cursor: 0, .. }
+                if let Some(Ok(count)) = self.key_count(database, at, time_ms).map(u32::try_from) =>
+            {
+                out(Reply::Page { cursor: 0, count });
+                None
+            }
             Read::DbSize { cursor, count } => Some(PendingRead::new(page(cursor).count(count))),
             Read::InSlot { slot, cursor, count, keys: true } => {
                 Some(PendingRead::new(page(cursor).until_end_of(slot).scan(count, b"", TypeFilter::Any)))
@@ -354,6 +360,12 @@ impl Apply {
             }
             _ => self.transact(reading, out),
         }
+    }
+
+    /// The number of keys in a database, if it is known without reading any row.
+    #[must_use]
+    pub fn key_count(&self, database: u8, at: Timestamp, time_ms: u64) -> Option<u64> {
+        self.census().borrow().keys(self.state().databases.id_of(database), at, time_ms)
     }
 
     /// Runs a read in a transaction context: on the stack if it can, else as a task.

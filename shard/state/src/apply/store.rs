@@ -21,11 +21,11 @@ use crate::census::Census;
 use crate::command::execute::{Env, Footprint, Write, execute_one};
 use crate::command::operation::{Program, changes_pieces};
 use crate::command::tx::effects::PackedRows;
-use crate::command::tx::{Changes, Context, Interrupt, Outcome, StateUpdate, Tx};
+use crate::command::tx::{Changes, Context, Interrupt, Leaving, Outcome, StateUpdate, Tx};
 use crate::encoding::key::{Keyspace, REDIS_KEYSPACE, SYSTEM_KEYSPACE, ScanPosition, is_element, prefix_end};
 use crate::encoding::row::{Row, RowError};
 use crate::limits::{
-    APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, PREFETCH_COMMANDS, WITHHELD_TOMBSTONES_MAX,
+    APPLY_CELL_BYTES_KEPT, APPLY_WRITTEN_BYTES_MAX, ExecLimits, PREFETCH_COMMANDS, WITHHELD_TOMBSTONES_MAX,
 };
 use crate::replicated::{FlushMarks, Owned};
 use crate::{Command, Control, Key, RangeId, Reply, ReplyError, RowKey, RowKind, Slot};
@@ -83,6 +83,15 @@ pub(crate) fn live<'r>(
     }
     let row = Row::decode(bytes)?;
     Ok(Some(row).filter(|row| !row.expired(time_ms)))
+}
+
+fn digested_bytes(env: &Env) -> usize {
+    ExecLimits::at(env.level).digested_header_bytes
+}
+
+/// What the digest covers of a metadata row whose value stays.
+fn digested<'c>(cell: &'c [u8], env: &Env) -> Cell<'c> {
+    Cell::Inline(&cell[..cell.len().min(digested_bytes(env))])
 }
 
 /// What became of an attempt to execute an item at once.
@@ -290,13 +299,22 @@ impl Store {
         let reads = reads || reports_old_row;
         let Self { tree, state, cell, .. } = self;
         let mut answer = Some(answer);
-        let mut value_bytes = None;
+        let (mut value_bytes, mut kept_bytes) = (None, 0);
         let mut execute = |row: Option<Row<'_>>| {
             if reads && (row.is_some_and(|row| row.is_divided()) || changes_pieces(command, env, row)) {
                 return None;
             }
             value_bytes = row.map(|row| row.value.len());
-            Some(execute_one(command, env, row, cell, answer.take().expect("a command is executed once")))
+            let write =
+                execute_one(command, env, row, cell, answer.take().expect("a command is executed once"));
+            if let (Write::Header, Some(Row { value, .. })) = (write, row) {
+                // The pool keeps the rest of the value where it is.
+                let is_resident = tree.is_resident(&place.row, place.hash);
+                let front_bytes = if is_resident { digested_bytes(env) - cell.len() } else { usize::MAX };
+                cell.extend_from_slice(&value[..value.len().min(front_bytes)]);
+                kept_bytes = value.len().saturating_sub(front_bytes);
+            }
+            Some(write)
         };
         let found = match reads {
             false => Get::Absent,
@@ -327,6 +345,7 @@ impl Store {
         match write {
             Write::Nothing => {}
             Write::Put => self.write(&place.row, place.hash, env.at, Cell::Inline(&cell)),
+            Write::Header => self.write_header(place, env, &cell, kept_bytes),
             Write::Delete => {
                 self.garbage.add(value_bytes.unwrap_or(0) as u64, env.at);
                 self.write(&place.row, place.hash, env.at, Cell::Tombstone);
@@ -422,10 +441,11 @@ impl Store {
         // The cache misses of the rows overlap. The transaction has prefetched their index slots.
         outcome.writes.few_hashes().for_each(|hash| self.tree.prefetch_entry(hash));
         while cost_bytes < APPLY_WRITTEN_BYTES_MAX
-            && let Some((row, hash, cell)) = outcome.writes.pop_any()
+            && let Some(Leaving { row, hash, cell, keeps_value }) = outcome.writes.pop_any()
         {
             let cell = cell.as_deref().map_or(Cell::Tombstone, Cell::Inline);
-            self.write(row, hash, env.at, cell);
+            self.state.digest.add(row, env.at, if keeps_value { digested(cell.bytes(), env) } else { cell });
+            self.put(row, hash, env.at, cell, 0);
             cost_bytes += ROW_COST_BYTES + row.len() + cell.bytes().len();
         }
         while cost_bytes < APPLY_WRITTEN_BYTES_MAX && !outcome.writes.effects.is_empty() {
@@ -480,10 +500,28 @@ impl Store {
 
     #[inline]
     fn write(&mut self, row: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>) {
+        self.state.digest.add(row, at, cell);
+        self.put(row, hash, at, cell, 0);
+    }
+
+    /// Writes a metadata row whose value stays. Its last `kept_bytes` are not in `front`.
+    #[inline(never)]
+    fn write_header(&mut self, place: &MetadataKey, env: &Env, front: &[u8], kept_bytes: usize) {
+        self.state.digest.add(&place.row, env.at, digested(front, env));
+        self.put(&place.row, place.hash, env.at, Cell::Inline(front), kept_bytes);
+    }
+
+    /// Writes a row that the digest has. Its cell is followed by the last `kept_bytes` of its resident version.
+    #[inline]
+    fn put(&mut self, row: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>, kept_bytes: usize) {
+        let previous = match kept_bytes {
+            0 => self.tree.write(row, hash, at, cell, self.may_overwrite),
+            _ => self.tree.write_front(row, hash, at, (cell.bytes(), kept_bytes), self.may_overwrite),
+        };
         if is_element(row) {
             self.wrote_elements = true;
         } else {
-            self.census.borrow_mut().note_write(row, at, cell);
+            self.census.borrow_mut().note_write(row, (at, cell), previous, self.state.marks());
             self.journal.note_row(row);
         }
         if cell == Cell::Tombstone {
@@ -492,12 +530,10 @@ impl Store {
         if row[1] != 0 {
             self.state.tenure.databases.insert(row[1]);
         }
-        self.state.digest.add(row, at, cell);
         if self.may_overwrite {
             self.history_start = at;
         }
-        self.tree.write(row, hash, at, cell, self.may_overwrite);
-        let bytes = row.len() + cell.bytes().len();
+        let bytes = row.len() + cell.bytes().len() + kept_bytes;
         self.written_bytes += bytes;
         *self.database_bytes.of(row[1]) += bytes as u64;
     }

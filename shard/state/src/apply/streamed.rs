@@ -44,25 +44,30 @@ struct StreamedReply {
     run: Cell<Option<(Chunks, u64)>>,
 }
 
-/// Whether a read needs little memory besides its reply, however long that is.
-fn is_streamable(read: &Read<'_>) -> bool {
-    let opcodes = [
-        hash::HGetAll::OPCODE,
-        list::LRange::OPCODE,
-        set::SMembers::OPCODE,
-        sorted_set::ZRange::OPCODE,
-        stream::XRange::OPCODE,
-    ];
-    match read {
-        Read::Operation { operation } => opcodes.iter().any(|opcode| operation.bytes().starts_with(opcode)),
-        read => matches!(read, Read::Get { .. } | Read::GetRange { .. }),
+impl Read<'_> {
+    /// Whether a read needs little memory besides its reply, however long that is.
+    #[must_use]
+    pub fn is_streamable(&self) -> bool {
+        let opcodes = [
+            hash::HGetAll::OPCODE,
+            list::LRange::OPCODE,
+            set::SMembers::OPCODE,
+            sorted_set::ZRange::OPCODE,
+            stream::XRange::OPCODE,
+        ];
+        match self {
+            Read::Operation { operation } => {
+                opcodes.iter().any(|opcode| operation.bytes().starts_with(opcode))
+            }
+            read => matches!(read, Read::Get { .. } | Read::GetRange { .. }),
+        }
     }
 }
 
 impl StreamedReplies {
     /// The size above which the reply to a read is streamed, if it ever is.
     pub fn threshold(&self, read: &Read<'_>) -> Option<usize> {
-        self.whole_bytes_max.get().filter(|_| is_streamable(read))
+        self.whole_bytes_max.get().filter(|_| read.is_streamable())
     }
 
     /// Keeps a read, and returns the reply that tells its origin so.

@@ -129,6 +129,43 @@ fn expiry_follows_the_time_of_the_batch() {
     assert_eq!(replica.read_at(&ttl, 300, 1011), OwnedReply::Plain(Reply::Int(-1)));
 }
 
+/// The digest covers the start of such a row, whether the pool edits it, copies it, or reads it from a table.
+#[test]
+fn a_change_of_expiry_keeps_the_value_and_gives_one_digest_wherever_the_row_is() {
+    let (key, value) = (Key::new(b"k"), Vec::from_iter((0..5_000).map(|at| (at % 251) as u8)));
+    let expire = |at| Command::Expire { key, expire: Expire::At(at), when: crate::ExpireWhen::Always };
+    for place in ["dirty", "clean", "cold"] {
+        let mut replica = Replica::open(1);
+        replica.execute(100, 0, &[set(b"k", &value)]);
+        for (at, command, expiry_ms) in
+            [(200, expire(70), Some(70)), (300, expire(80), Some(80)), (400, Command::Persist { key }, None)]
+        {
+            if place != "dirty" {
+                replica.flush();
+            }
+            if place == "cold" {
+                let (disk, sim) = replica.close();
+                replica = Replica::on(disk, sim, 1, pinion_lsm::Options::default(), 0);
+            }
+            let (mut expected, mut cell) =
+                (replica.apply.digest().expect("nothing is in flight"), Vec::new());
+            crate::Row { kind: crate::KeyType::String, expiry_ms, generation: None, value: &value }
+                .encode(&mut cell);
+            let row = key.row(crate::REDIS_KEYSPACE, crate::RowKind::Metadata);
+            expected.add(&row, Timestamp(at), pinion_lsm::Cell::Inline(&cell[..128]));
+            replica.execute(at, 0, &[command]);
+            assert_eq!(replica.apply.digest(), Some(expected), "{place} at {at}");
+            assert_eq!(
+                replica.read_at(&get(b"k"), at, 0),
+                OwnedReply::Bulk(value.clone()),
+                "{place} at {at}"
+            );
+            let ttl = replica.read_at(&Read::Ttl { key, in_millis: true, absolute: false }, at, 0);
+            assert_eq!(ttl, OwnedReply::Plain(Reply::Int(expiry_ms.map_or(-1, |at| at as i64))));
+        }
+    }
+}
+
 /// T6: a reaped key is one that is still expired when the entry is applied.
 #[test]
 fn reaping_spares_what_was_written_again() {

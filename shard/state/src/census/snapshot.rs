@@ -8,7 +8,7 @@ use std::rc::Rc;
 use pinion_io::task::Spawner;
 use pinion_lsm::{Cursor, KeyRange, ReadError, Timestamp, View};
 
-use super::{Census, KeyCount, Known, NEVER, Point};
+use super::{Census, KeyCount, Known, NEVER, Point, Tally};
 use crate::replicated::FlushMarks;
 use crate::{BoxFuture, ReadFailure, Row, SLOT_COUNT, Slot, State, decode_row};
 
@@ -143,6 +143,12 @@ impl Snapshot {
         Box::pin(async move {
             let Range { start, end } = Point::range_of(range.start.database());
             [start, end].into_iter().for_each(|bound| self.census.borrow_mut().segments.split(bound));
+            if range == (start..end) {
+                let census = &mut *self.census.borrow_mut();
+                let last = census.last_written;
+                census.tally(start.database()).begin(start, last, time_ms);
+            }
+            let mut expiry_min_ms = NEVER;
             let mut counted = Counted { count: KeyCount::default(), end: range.start, work: 0 };
             while counted.end < range.end && counted.work < work_max {
                 let work_left = work_max - counted.work;
@@ -150,19 +156,28 @@ impl Snapshot {
                     self.census.borrow().known(&(counted.end..range.end), self.at, time_ms, work_left);
                 match known {
                     Known::Counted(count, end) => {
-                        counted.count.add(count);
+                        counted.count.add(count.keys());
+                        expiry_min_ms = expiry_min_ms.min(count.expiry_min_ms);
                         (counted.end, counted.work) = (end, counted.work + 1);
                     }
                     Known::Uncounted(end) => {
                         // With less than the whole budget, a page could split segments of ordinary length.
                         let mut page = self.page(counted.end..end, work_max, |_, _| {}).await?;
                         self.census.borrow_mut().record_counts(&mut page, self.at);
+                        expiry_min_ms = page.keys.iter().fold(expiry_min_ms, |min, key| min.min(key.1));
                         let live = page.keys.iter().filter(|(_, expiry_ms)| time_ms <= *expiry_ms);
                         live.for_each(|(_, expiry_ms)| counted.count.add(KeyCount::of_key(*expiry_ms)));
                         (counted.end, counted.work) = (page.range.end, counted.work + page.work);
                     }
                 }
                 self.spawner.pace().await;
+            }
+            let census = &mut *self.census.borrow_mut();
+            let (last, tally) = (census.last_written, census.tally(start.database()));
+            if matches!(tally, Tally::Counting(_)) {
+                // A page with an expired key has not counted it, but its expiry keeps the number from being used.
+                tally.note_expiry(expiry_min_ms);
+                tally.add_page((range.start..counted.end, self.at), counted.count.keys, end, last);
             }
             Ok(counted)
         })

@@ -41,6 +41,8 @@ pub(crate) enum Write {
     Nothing,
     /// It becomes what stands in the cell buffer.
     Put,
+    /// It keeps its value, and gets the header that stands in the cell buffer.
+    Header,
     /// It goes.
     Delete,
 }

@@ -51,8 +51,9 @@ pub mod set;
 pub mod sort;
 pub mod sorted_set;
 pub mod stream;
+mod supply;
 pub mod transaction;
-mod varint;
+pub(crate) mod varint;
 
 use crate::encoding::key::KeyHashes;
 pub use argument::{Argument, Piece, Sequence};
@@ -64,6 +65,7 @@ use rkyv::rancor::Fallible;
 use rkyv::ser::Writer;
 use rkyv::with::{ArchiveWith, SerializeWith};
 use rkyv::{Archive, Place, Serialize};
+pub use supply::Supply;
 
 use crate::command::tx::{Done, Tx};
 use crate::encoding::archive::{ArchivedPlace, Raw};

@@ -28,6 +28,7 @@ mod link;
 mod local;
 mod locks;
 mod lookups;
+mod memo;
 mod offload;
 mod overlay;
 mod pages;
@@ -65,7 +66,7 @@ pub use link::{Answer, Link, Ranges, Request, Statistics};
 pub use local::{LentRows, LocalGroups};
 pub(crate) use locks::Locks;
 pub(crate) use lookups::Lookups;
-pub(crate) use overlay::Overlay;
+pub(crate) use overlay::{Leaving, Overlay};
 pub(crate) use pieces::Pieces;
 pub(crate) use remote::Remote;
 pub(crate) use reservation::{Pool, Reservation};
@@ -442,6 +443,7 @@ impl Tx {
     }
 
     /// Appends a part to the reply.
+    #[inline]
     pub fn reply<'p>(&mut self, part: impl Into<Part<'p>>) -> Done {
         let (part, before) = (part.into(), self.reply.len());
         part.put(&mut self.reply);
@@ -596,18 +598,20 @@ impl Tx {
     }
 
     fn write(&mut self, row: &[u8], cell: Option<Vec<u8>>) -> Done {
-        self.write_hashed(row, Tree::hash(row), cell)
+        self.write_hashed(row, Tree::hash(row), cell, false)
     }
 
     #[inline]
-    fn write_hashed(&mut self, row: &[u8], hash: u64, cell: Option<Vec<u8>>) -> Done {
+    fn write_hashed(&mut self, row: &[u8], hash: u64, cell: Option<Vec<u8>>, keeps_value: bool) -> Done {
         let row_bytes = self.limits.row_overhead_bytes + row.len();
         let bytes = row_bytes + cell.as_ref().map_or(0, Vec::len);
         if let (Source::Memory(tree), false) = (&self.source, is_element(row)) {
             tree.prefetch_slot(hash);
         }
-        let replaced =
-            self.overlay.insert_hashed(row, hash, cell).map_or(0, |cell_bytes| row_bytes + cell_bytes);
+        let replaced = self
+            .overlay
+            .insert_hashed(row, hash, cell, keeps_value)
+            .map_or(0, |cell_bytes| row_bytes + cell_bytes);
         self.count_write(bytes, replaced)
     }
 

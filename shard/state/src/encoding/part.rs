@@ -74,7 +74,7 @@ impl<'a> Part<'a> {
     }
 
     /// Appends it to an answer.
-    #[inline]
+    #[inline(always)]
     pub fn put(self, out: &mut Vec<u8>) {
         let mut counted = |tag, count: u32, bytes: &[u8]| {
             out.reserve(5 + bytes.len());
@@ -110,7 +110,8 @@ impl<'a> Part<'a> {
     }
 
     /// Decodes the first part of `bytes`, and advances them.
-    fn take(bytes: &mut &'a [u8]) -> Option<Self> {
+    #[inline]
+    pub fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         fn array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
             bytes.split_off(..N)?.try_into().ok()
         }
@@ -224,6 +225,7 @@ pub(crate) fn put_bulk_header(len: u32, out: &mut Vec<u8>) {
 }
 
 /// The length of the value with which `bytes` begin, and the rest of them. The value may be incomplete.
+#[inline]
 #[must_use]
 pub fn split_bulk_header(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (len, rest) = bytes.strip_prefix(&[2])?.split_first_chunk()?;

@@ -156,7 +156,7 @@ impl Queues {
     }
 
     /// The queues of a key, in all databases.
-    fn names_of(&mut self, key: Key<'_>) -> Vec<Name> {
+    pub fn names_of(&mut self, key: Key<'_>) -> Vec<Name> {
         prefix_of(key, &mut self.scratch);
         let from = self.queues.range::<[u8], _>((Bound::Included(&self.scratch[..]), Bound::Unbounded));
         from.map(|(name, _)| name).take_while(|name| name.starts_with(&self.scratch)).cloned().collect()

@@ -18,10 +18,12 @@ const SHORT_RUN_COMMANDS: u8 = 4;
 /// It first waits this often, unless its rest has more bytes. The locks of jobs delay other clients.
 const CHOPPY_WAITS_MAX: u8 = 16;
 const CHOPPY_BYTES_MAX: usize = 2 << 10;
-/// A window takes at most so many reads in a row, so that a long run of reads stays out of the log.
+/// At most so many reads in a row are logged, so that a long run of reads stays out of the log.
 const WINDOW_READS_MAX: u8 = 32;
-/// After a streamed reply, so many reads of the connection join no window.
+/// After a streamed reply, so many reads of the connection are not logged.
 const UNLOGGED_READS: u16 = 1_024;
+/// Costly writes of a connection may be in the log together while their keys have this many bytes. They delay other clients.
+const COSTLY_BYTES_MAX: u64 = 128 << 20;
 
 /// Consecutive commands of one run may be outstanding together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,11 +82,13 @@ pub struct Order {
     pub is_batching: bool,
     /// The last local command that may still fail for the size of its data. No write overlaps with it.
     pub open_ended: Option<SequenceNumber>,
+    /// The first of its latest costly writes in rounds, and the bytes of all their keys.
+    costly: Option<(SequenceNumber, u64)>,
     /// Its pipelined writes avoid the rounds of this core's log until so many in a row have been for that log.
     pub spread_writes: u8,
     /// The pipelined reads since its last write.
     pub reads_in_a_row: u8,
-    /// So many more of its reads join no window, because one has had a long reply.
+    /// So many more of its reads are not logged, because one has had a long reply.
     unlogged_reads: u16,
     /// It rises with each wait for a [spread](Run::is_spread) run, and falls with each command of one.
     choppiness: u8,
@@ -139,12 +143,12 @@ impl Order {
         };
     }
 
-    /// Counts a pipelined read. Returns whether it may join the window before it.
+    /// Counts a pipelined read. Returns whether it may be logged after the writes of `run`.
     #[inline]
-    pub fn may_log_read(&mut self) -> bool {
+    pub fn may_log_read(&mut self, run: Run) -> bool {
         self.reads_in_a_row = self.reads_in_a_row.saturating_add(1);
         self.unlogged_reads = self.unlogged_reads.saturating_sub(1);
-        self.run == Run::Window && self.reads_in_a_row <= WINDOW_READS_MAX && self.unlogged_reads == 0
+        self.run == run && self.reads_in_a_row <= WINDOW_READS_MAX && self.unlogged_reads == 0
     }
 
     pub const fn note_streamed_reply(&mut self) {
@@ -215,6 +219,14 @@ impl Connection {
     #[inline]
     pub(crate) fn may_join_round(&self) -> bool {
         self.is_local() && self.order.open_ended.is_none_or(|place| self.ring.label_of(place).is_none())
+    }
+
+    /// Counts the next command as a costly write on keys with so many bytes. Returns whether more writes may follow it.
+    pub(crate) fn add_costly(&mut self, bytes: u64) -> bool {
+        let outstanding = self.order.costly.filter(|(first, _)| self.ring.label_of(*first).is_some());
+        let (first, earlier_bytes) = outstanding.unwrap_or((self.ring.next_place(), 0));
+        self.order.costly = Some((first, earlier_bytes + bytes));
+        earlier_bytes + bytes <= COSTLY_BYTES_MAX
     }
 
     /// Whether a write that follows `place` in the pipeline has begun.

@@ -14,14 +14,14 @@ const FIRST_WINDOW: usize = 4;
 /// Full windows double up to this size, or to one take per MiB of reply memory if that is more.
 const FULL_WINDOW: usize = 128;
 
-/// Whether a command is a take. A blocking command need not be one, because it always runs alone.
+/// Whether a command is a take.
 #[inline]
 pub fn is_take(command: CommandId, action: &Action<'_>) -> bool {
     match action {
         Action::Write(Command::GetDel { .. } | Command::GetEx { .. } | Command::Set { get: true, .. })
         | Action::Transaction(TransactionAsk::Exec)
         | Action::Script(_) => true,
-        Action::Operation(_) => command.has(Class::TAKES),
+        Action::Operation(_) | Action::Blocking(_) => command.has(Class::TAKES),
         _ => false,
     }
 }

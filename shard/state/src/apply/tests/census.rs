@@ -214,6 +214,21 @@ fn large(prefix: &str) -> World {
 }
 
 #[test]
+fn dbsize_reads_no_rows_while_writes_find_their_keys_in_memory() {
+    let mut world = World::new(1);
+    world.set(0, &names("key", 0..1_000), None);
+    world.set(0, &names("key", 900..1_100), Some(50));
+    world.delete(0, &names("key", 0..10));
+    let known = |world: &World| world.replica.apply.key_count(0, Timestamp(world.at), world.time_ms);
+    assert_eq!(known(&world), Some(1_090));
+    world.time_ms += 51;
+    assert_eq!((known(&world), world.dbsize(0)), (None, 890));
+    world.execute(ALL_DATABASES, &[Command::FlushAll]);
+    world.set(0, &names("key", 500..503), None);
+    assert_eq!(known(&world), Some(3));
+}
+
+#[test]
 fn dbsize_reads_only_what_has_changed() {
     let mut world = large("key");
     let blocks_for = |world: &mut World, expected| {

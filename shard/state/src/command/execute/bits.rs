@@ -76,7 +76,16 @@ pub(crate) fn count_bits(value: &[u8], bits: Range<usize>) -> i64 {
         return ones(value[first], head & tail);
     }
     let (words, rest) = value[first + 1..last].as_chunks();
-    let words: i64 = words.iter().map(|word| i64::from(u64::from_le_bytes(*word).count_ones())).sum();
+    let words = pinion_io::with_vectors(
+        #[inline(always)]
+        || {
+            let mut count = 0;
+            for word in words {
+                count += i64::from(u64::from_le_bytes(*word).count_ones());
+            }
+            count
+        },
+    );
     let rest: i64 = rest.iter().map(|&byte| ones(byte, 0xff)).sum();
     ones(value[first], head) + words + rest + ones(value[last], tail)
 }

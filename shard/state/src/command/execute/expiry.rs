@@ -57,15 +57,15 @@ pub(super) fn expire<'r>(
         return Ok((Write::Nothing, Reply::Int(0)));
     }
     let Some(at) = ahead(env, at) else { return Ok((Write::Delete, Reply::Int(1))) };
-    Row { expiry_ms: Some(at), ..row }.encode(cell);
-    Ok((Write::Put, Reply::Int(1)))
+    Row { expiry_ms: Some(at), ..row }.encode_head(cell);
+    Ok((Write::Header, Reply::Int(1)))
 }
 
 pub(super) fn persist<'r>(row: Option<Row<'r>>, cell: &mut Vec<u8>) -> (Write, Reply<'r>) {
     match row {
         Some(row) if row.expiry_ms.is_some() => {
-            Row { expiry_ms: None, ..row }.encode(cell);
-            (Write::Put, Reply::Int(1))
+            Row { expiry_ms: None, ..row }.encode_head(cell);
+            (Write::Header, Reply::Int(1))
         }
         _ => (Write::Nothing, Reply::Int(0)),
     }

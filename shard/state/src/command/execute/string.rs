@@ -86,6 +86,6 @@ pub(super) fn get_ex<'r>(env: &Env, row: Option<Row<'r>>, cell: &mut Vec<u8>, ex
             ahead => ahead,
         },
     };
-    Row { expiry_ms, ..row }.encode(cell);
-    Ok((Write::Put, Reply::Bulk(row.value)))
+    Row { expiry_ms, ..row }.encode_head(cell);
+    Ok((Write::Header, Reply::Bulk(row.value)))
 }

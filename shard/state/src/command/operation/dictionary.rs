@@ -22,12 +22,14 @@ mod entries;
 mod inline;
 mod name;
 mod ranks;
+mod window;
 
 use bytes::{Buf, Bytes};
 pub(super) use entries::{Entries, Entry, Page};
 pub(super) use inline::Inline;
 pub(super) use name::{Name, PREFIX_BYTES, is_long, resolve};
 pub(super) use ranks::{draw_ranks, sample_size};
+pub(super) use window::{Found, Window};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::tx::{Class, Done, Elements, Stop, Tx};
@@ -39,6 +41,7 @@ const INDEX_ROW: u8 = 1;
 const POSITION_BYTES: usize = 6;
 /// About the memory of a resident row besides its field and its value.
 const ROW_OVERHEAD_BYTES: u64 = 64;
+const PREFETCHED_FIELDS_MAX: usize = 256;
 /// All positions are below this.
 pub(super) const POSITIONS: u64 = 1 << (8 * POSITION_BYTES);
 
@@ -195,11 +198,13 @@ impl Large {
         Ok(found?)
     }
 
-    /// Lets a session fetch the entry rows of some fields side by side.
-    pub async fn fetch(&self, tx: &mut Tx, entries: &[Entry]) -> Done {
-        let names =
-            entries.iter().filter(|entry| !is_long(&entry.field)).map(|entry| entry_name_of(&entry.field));
-        if entries.len() > 1 { Box::pin(tx.fetch_elements(&self.elements, names)).await } else { Ok(()) }
+    /// Prefetches the entry rows of the first few fields that a command is going to change.
+    #[inline]
+    pub fn prefetch<'f>(&self, tx: &Tx, count: u32, fields: impl Iterator<Item = &'f [u8]>) {
+        if count > 1 {
+            let fronts = fields.take(PREFETCHED_FIELDS_MAX).filter(|field| !is_long(field));
+            tx.prefetch_elements(&self.elements, fronts.map(|field| (entry_name_front(field), 0)));
+        }
     }
 
     /// Writes an entry row. `old_bytes` is the length of the value that it replaces.

@@ -73,6 +73,7 @@ operations! {
 
 async fn hset(tx: &mut Tx, HSet { key, pairs, replies_ok }: HSet<'_>) -> Done {
     let (mut hash, mut added) = (Hash::open(tx, key).await?, 0);
+    hash.prefetch(tx, pairs.count(), pairs.iter().map(|(field, _)| field));
     for (field, value) in pairs.iter() {
         added += usize::from(hash.set(tx, field, value, None).await?);
     }
@@ -92,6 +93,7 @@ async fn hsetnx(tx: &mut Tx, HSetNx { key, field, value }: HSetNx<'_>) -> Done {
 
 async fn hdel(tx: &mut Tx, HDel { key, fields }: HDel<'_>) -> Done {
     let (mut hash, mut removed) = (Hash::open(tx, key).await?, 0);
+    hash.prefetch(tx, fields.count(), fields.iter());
     for field in fields.iter() {
         removed += usize::from(hash.remove(tx, field).await?);
     }
@@ -117,7 +119,8 @@ async fn hincrby(tx: &mut Tx, HIncrBy { key, field, delta }: HIncrBy<'_>) -> Don
     let old = hash.field(tx, field).await?;
     let number = old.as_ref().map_or(Some(0), |old| parse_int(&old.value));
     let sum = number.ok_or(ReplyError::FieldNotAnInteger)?.checked_add(delta).ok_or(ReplyError::Overflow)?;
-    hash.set(tx, field, sum.to_string().as_bytes(), old.and_then(|old| old.deadline_ms)).await?;
+    hash.set(tx, field, itoa::Buffer::new().format(sum).as_bytes(), old.and_then(|old| old.deadline_ms))
+        .await?;
     hash.save(tx, "hincrby").await?;
     tx.reply(sum)
 }
@@ -145,11 +148,7 @@ async fn hget(tx: &mut Tx, HGet { key, field }: HGet<'_>) -> Done {
 async fn hmget(tx: &mut Tx, HMGet { key, fields }: HMGet<'_>) -> Done {
     let hash = Hash::open(tx, key).await?;
     tx.reply(Part::Array(fields.count()))?;
-    for field in fields.iter() {
-        let value = hash.get(tx, field).await?;
-        tx.reply(value.as_deref())?;
-    }
-    Ok(())
+    hash.fields(tx, fields, &mut |tx, found| tx.reply(found.map(|(_, value)| value))).await
 }
 
 async fn hexists(tx: &mut Tx, HExists { key, field }: HExists<'_>) -> Done {

@@ -28,7 +28,7 @@ operations! {
     write 2 PfMerge { target: Key<'a>, sources: Sequence<'a, Key<'a>> } => pfmerge;
     /// PFDEBUG. `subcommand` is the client's text, because Redis checks the key first.
     write 3 PfDebug { key: Key<'a>, subcommand: &'a [u8] } => pfdebug;
-    /// PFCOUNT. It is not logged, so it does not refresh the cached count.
+    /// PFCOUNT. It is not logged, so only the memory of its replica keeps the count.
     read 4 PfCount { keys: Sequence<'a, Key<'a>> } => pfcount;
 }
 
@@ -151,10 +151,17 @@ async fn pfcount(tx: &mut Tx, PfCount { keys }: PfCount<'_>) -> Done {
         Box::pin(merge(tx, keys, &mut registers)).await?;
         return tx.reply(count_registers(&registers));
     };
+    let version = tx.version_name(key).await?;
+    if let Some(count) = version.and_then(|version| tx.context().lookups.estimates.get(version)) {
+        tx.count_lookup(true);
+        return tx.reply(count);
+    }
     let found = tx.find(key, NEED).await?;
     let row = found.live()?;
     tx.count_lookup(row.is_some());
-    tx.reply(open(row)?.map_or(Ok(0), |sketch| sketch.count())?)
+    let count = open(row)?.map_or(Ok(0), |sketch| sketch.count())?;
+    version.into_iter().for_each(|version| tx.context().lookups.estimates.insert(version, count));
+    tx.reply(count)
 }
 
 async fn pfdebug(tx: &mut Tx, PfDebug { key, subcommand }: PfDebug<'_>) -> Done {

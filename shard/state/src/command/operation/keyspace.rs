@@ -138,6 +138,7 @@ async fn write_one(
     match write {
         RowWrite::Nothing => Ok(()),
         RowWrite::Put => tx.put_cell(key, cell),
+        RowWrite::Header => tx.put_header(key, cell, row.map_or(&[], |row| row.value)),
         RowWrite::Delete => {
             tx.removed.bytes += row.map_or(0, |row| row.value.len());
             tx.delete(key)

@@ -9,7 +9,7 @@ use algebra::Pending;
 pub(crate) use storage::{Members, Set, holds_integers};
 
 use super::Sequence;
-use super::dictionary::{Entries, Page, draw_ranks, sample_size};
+use super::dictionary::{Entries, Page, Window, draw_ranks, sample_size};
 use crate::Key;
 use crate::command::tx::{Class, Done, Tx};
 use crate::encoding::part::Part;
@@ -50,6 +50,7 @@ operations! {
 
 async fn sadd(tx: &mut Tx, SAdd { key, members }: SAdd<'_>) -> Done {
     let (mut set, mut added) = (Set::open(tx, key).await?, 0);
+    set.prefetch(tx, members);
     for member in members.iter() {
         added += usize::from(set.insert(tx, member).await?);
     }
@@ -62,6 +63,7 @@ async fn sadd(tx: &mut Tx, SAdd { key, members }: SAdd<'_>) -> Done {
 
 async fn srem(tx: &mut Tx, SRem { key, members }: SRem<'_>) -> Done {
     let (mut set, mut removed) = (Set::open(tx, key).await?, 0);
+    set.prefetch(tx, members);
     for member in members.iter() {
         removed += usize::from(set.remove(tx, member).await?);
     }
@@ -148,9 +150,9 @@ async fn sismember(tx: &mut Tx, SIsMember { key, member }: SIsMember<'_>) -> Don
 async fn smismember(tx: &mut Tx, SMIsMember { key, members }: SMIsMember<'_>) -> Done {
     let set = Set::open(tx, key).await?;
     tx.reply(Part::Array(members.count()))?;
-    for member in members.iter() {
-        let is_member = set.contains(tx, member).await?;
-        tx.reply(is_member)?;
+    let (mut members, mut window) = (members.iter(), Window::default());
+    while window.refill(&mut members) {
+        Box::pin(set.look_up(tx, &window, &mut |tx, is_member| tx.reply(is_member))).await?;
     }
     Ok(())
 }

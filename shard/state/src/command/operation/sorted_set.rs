@@ -25,6 +25,7 @@ use super::Sequence;
 use crate::Key;
 use crate::command::tx::{Class, Done, Stop, Tx};
 use crate::encoding::part::Part;
+pub(super) use score::SCORE_BYTES;
 
 /// Scores and their members.
 pub type Entries<'a> = Sequence<'a, (f64, &'a [u8])>;
@@ -102,6 +103,7 @@ async fn zadd(tx: &mut Tx, ZAdd { key, options, entries }: ZAdd<'_>) -> Done {
     let has = |option: u8| options & option != 0;
     let mut set = SortedSet::open(tx, key).await?;
     let (before, mut changed, mut last_score) = (set.len(), 0, None);
+    set.prefetch(tx, entries.count(), entries.iter().map(|(_, member)| member));
     for (mut score, member) in entries.iter() {
         let old = set.score(tx, member).await?;
         if has(if old.is_some() { add::NX } else { add::XX }) {
@@ -138,6 +140,7 @@ async fn zadd(tx: &mut Tx, ZAdd { key, options, entries }: ZAdd<'_>) -> Done {
 async fn zrem(tx: &mut Tx, ZRem { key, members }: ZRem<'_>) -> Done {
     let mut set = SortedSet::open(tx, key).await?;
     let before = set.len();
+    set.prefetch(tx, members.count(), members.iter());
     for member in members.iter() {
         if let Some(score) = set.score(tx, member).await? {
             set.change(tx, member, Some(score), None)?;
@@ -205,11 +208,7 @@ async fn zscore(tx: &mut Tx, ZScore { key, member }: ZScore<'_>) -> Done {
 async fn zmscore(tx: &mut Tx, ZMScore { key, members }: ZMScore<'_>) -> Done {
     let set = SortedSet::open(tx, key).await?;
     tx.reply(Part::Array(members.count()))?;
-    for member in members.iter() {
-        let score = set.score(tx, member).await?;
-        reply_score(tx, score)?;
-    }
-    Ok(())
+    set.scores(tx, members.iter(), &mut reply_score).await
 }
 
 /// The rank and the score of a member.

@@ -34,6 +34,16 @@ fn take_long_varint(mut bytes: &[u8]) -> Option<(u64, &[u8])> {
     None
 }
 
+/// Splits an item off `bytes`: its length in LEB128, and then that many bytes.
+#[inline(always)]
+pub(crate) fn take_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let mut rest = *bytes;
+    let len = usize::try_from(take_varint(&mut rest)?).ok()?;
+    let item = rest.split_off(..len)?;
+    *bytes = rest;
+    Some(item)
+}
+
 /// Copies a page, and leaves room for a short item.
 pub(crate) fn copy_with_room(page: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(if page.is_empty() { 0 } else { page.len() + 256 });

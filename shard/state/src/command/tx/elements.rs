@@ -7,11 +7,15 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use pinion_lsm::{Cell, OwnedCell, Resident, ResidentElements, Timestamp, Tree};
+use smallvec::SmallVec;
 
 use super::remote::position;
 use super::{Done, Source, Tx};
 use crate::limits::{FIELD_BYTES_MAX, REPLY_CHUNK_BYTES, TX_PACE_ROW_BYTES};
 use crate::{Key, RowKey, RowKind};
+
+/// This many rows are prefetched together.
+const BATCH_ROWS: usize = 16;
 
 /// The element rows of one generation of a key.
 #[derive(Clone)]
@@ -49,7 +53,9 @@ impl Tx {
     pub fn new_elements(&mut self, key: Key<'_>) -> Elements {
         let elements = self.elements(key, self.context.env.at);
         // An earlier command of this transaction may have used the same generation.
-        self.overlay.clear_prefix(&elements.prefix);
+        if self.overlay.may_have_prefix(&elements.prefix) {
+            self.overlay.clear_prefix(&elements.prefix);
+        }
         elements
     }
 
@@ -98,7 +104,7 @@ impl Tx {
         let resident = self
             .resident(&elements.prefix)
             .filter(|_| !self.is_streamed() && !self.overlay.flushes(&elements.prefix))?;
-        if self.overlay.may_have(name) {
+        if self.overlay.may_have(name) && self.overlay.may_have_prefix(&elements.prefix) {
             let row = elements.row(name);
             if let Some(cell) = self.overlay.get(&row, Tree::hash(&row)) {
                 return Some(lend(cell.map_or(Cell::Tombstone, Cell::Inline)));
@@ -160,6 +166,53 @@ impl Tx {
         Ok(())
     }
 
+    /// Like [`Tx::with_element`] for each of these names in turn, with overlapping cache misses and round trips.
+    /// `each` must not read or write rows.
+    pub async fn with_elements<'n>(
+        &mut self,
+        elements: &Elements,
+        mut names: impl Iterator<Item = &'n [u8]> + Clone,
+        each: &mut dyn FnMut(&mut Self, Option<&[u8]>) -> Done,
+    ) -> Done {
+        let prefix = &elements.prefix[..];
+        if self.is_session() {
+            Box::pin(self.fetch_elements(elements, names.clone())).await?;
+        }
+        let is_plain =
+            !(self.is_streamed() || self.overlay.flushes(prefix) || self.overlay.may_have_prefix(prefix));
+        while let batch = SmallVec::<_, BATCH_ROWS>::from_iter(names.by_ref().take(BATCH_ROWS))
+            && !batch.is_empty()
+        {
+            let (mut done, mut should_yield) = (0, false);
+            if let Some(resident) = self.resident(prefix).filter(|_| is_plain) {
+                resident.prefetch(prefix, batch.iter().map(|name| (name, 0)));
+                let mut lend = |cell: Cell<'_>| {
+                    should_yield |= self.count_row()?;
+                    self.count_element(cell.bytes().len());
+                    each(self, if let Cell::Inline(cell) = cell { Some(cell) } else { None })
+                };
+                for name in &batch {
+                    let lend_short =
+                        |_, cell: Cell<'_>| (cell.bytes().len() <= TX_PACE_ROW_BYTES).then(|| lend(cell));
+                    match resident.get(prefix, name, lend_short) {
+                        Resident::Found(Some(lent)) => lent?,
+                        Resident::Absent => lend(Cell::Tombstone)?,
+                        Resident::Found(None) | Resident::Unknown => break,
+                    }
+                    done += 1;
+                }
+            }
+            if should_yield {
+                self.context.spawner.pace().await;
+            }
+            for name in &batch[done..] {
+                let cell = Box::pin(self.element(elements, name)).await?;
+                each(self, cell.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Call it before a pause. Any number of reads may pause, each with its copy of a long cell.
     fn reserve_copy(&mut self, bytes: usize) -> Done {
         if !self.context.is_logged && bytes > REPLY_CHUNK_BYTES { self.reserve(bytes) } else { Ok(()) }
@@ -183,13 +236,11 @@ impl Tx {
         elements: &Elements,
         names: impl Iterator<Item = impl AsRef<[u8]>>,
     ) -> Done {
-        if let Some(resident) = self.resident(&elements.prefix).filter(|it| it.is_complete(&elements.prefix))
-        {
-            resident.prefetch(&elements.prefix, names.map(|name| (name, 0)));
+        if self.resident(&elements.prefix).is_some_and(|it| it.is_complete(&elements.prefix)) {
             return Ok(());
         }
         let rows = Vec::from_iter(names.map(|name| elements.row(name.as_ref())));
-        Ok(self.remote_mut().fetch_ahead(&rows).await?)
+        if rows.len() > 1 { Ok(self.remote_mut().fetch_ahead(&rows).await?) } else { Ok(()) }
     }
 
     /// Prefetches element rows that the command is going to read, given by their names and about their sizes.

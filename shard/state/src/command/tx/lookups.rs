@@ -18,6 +18,8 @@ pub struct Lookups {
     pub transactions: Cell<u64>,
     /// Whether a WATCH has found a key absent since the leader last looked.
     pub watched_absent_key: Cell<bool>,
+    /// The last results of PFCOUNT.
+    pub(crate) estimates: super::memo::Memo,
     /// The memory that read tasks hold.
     pub(crate) read_pool: Rc<Pool>,
     /// The reads that have outgrown it.

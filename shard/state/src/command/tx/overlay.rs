@@ -1,10 +1,11 @@
-//! The writes of a transaction that have not reached the tree, in row order.
+//! The writes of a transaction that have not reached the tree.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use pinion_io::task::Spawner;
 use pinion_lsm::Tree;
+use rustc_hash::FxHashSet;
 
 use super::effects::PackedRows;
 use super::gradual::{STEP_ITEMS, release};
@@ -22,6 +23,17 @@ struct Written {
     cell: Write,
     /// The [`Overlay::step`] that wrote it. The undo log needs only the first change of a row in each step.
     step: u64,
+    /// Whether the transaction has changed only the header of this metadata row.
+    keeps_value: bool,
+}
+
+/// A row that leaves the overlay for the tree.
+pub(crate) struct Leaving<'a> {
+    pub row: &'a [u8],
+    pub hash: u64,
+    pub cell: Write,
+    /// Whether only the header of this metadata row has changed.
+    pub keeps_value: bool,
 }
 
 /// The writes of a transaction, with an undo log for its current command and its current job.
@@ -33,8 +45,10 @@ pub(crate) struct Overlay {
     has_inherited: bool,
     /// A filter over the last bytes of the element rows. It spares most reads of other rows their key and its hash.
     endings: u64,
-    /// A filter over the keys whose elements it has. It spares most scans the sorting of the rows.
-    collections: u64,
+    /// The [tags](tag_of) of the keys whose elements it has: the last one, and the earlier ones. They spare most scans the
+    /// sorting of the rows.
+    collection: Option<u64>,
+    earlier_collections: Option<Box<FxHashSet<u64>>>,
     /// The effects of a transaction across groups. Nothing reads them before they are in the tree.
     pub effects: PackedRows,
     /// The databases that the transaction flushes before it writes `rows`. `None` stands for all.
@@ -60,10 +74,10 @@ fn ending_bit(bytes: &[u8]) -> u64 {
         .map_or(u64::MAX, |&last| 1 << (u32::from_le_bytes(last).wrapping_mul(0x9e37_79b1) >> 26))
 }
 
-/// One bit for the hash of the key, and all bits if the bytes end before that.
+/// The position of the key of a row or a prefix, unless the bytes end before that.
 #[inline(always)]
-fn collection_bit(bytes: &[u8]) -> u64 {
-    bytes.get(PREFIX_BYTES - 1).map_or(u64::MAX, |&byte| 1 << (byte % 64))
+fn tag_of(bytes: &[u8]) -> Option<u64> {
+    bytes.get(..PREFIX_BYTES)?.last_chunk().copied().map(u64::from_le_bytes)
 }
 
 impl Drop for Overlay {
@@ -98,14 +112,18 @@ impl Overlay {
     /// Whether it may have a row that begins with the prefix of a collection, or with the empty one.
     #[inline]
     pub(super) fn may_have_prefix(&self, prefix: &[u8]) -> bool {
-        prefix.is_empty() || self.collections & collection_bit(prefix) != 0
+        let is_earlier = |tag| self.earlier_collections.as_ref().is_some_and(|all| all.contains(&tag));
+        tag_of(prefix).is_none_or(|tag| self.collection == Some(tag) || is_earlier(tag))
     }
 
     #[inline(always)]
     fn note(&mut self, row: &[u8]) {
         if is_element(row) {
             self.endings |= ending_bit(row);
-            self.collections |= collection_bit(row);
+            let tag = tag_of(row).unwrap_or(0);
+            if let Some(earlier) = self.collection.replace(tag).filter(|&earlier| earlier != tag) {
+                self.earlier_collections.get_or_insert_default().insert(earlier);
+            }
         }
     }
 
@@ -159,20 +177,31 @@ impl Overlay {
 
     /// Shows the write of an earlier transaction. Call it before the first job, with the oldest write first.
     pub(super) fn inherit(&mut self, row: &[u8], cell: Option<&[u8]>) {
-        self.rows.insert(row, Tree::hash(row), Written { cell: cell.map(<[u8]>::to_vec), step: INHERITED });
+        self.rows.insert(
+            row,
+            Tree::hash(row),
+            Written { cell: cell.map(<[u8]>::to_vec), step: INHERITED, keeps_value: false },
+        );
         self.has_inherited = true;
         self.note(row);
     }
 
     /// Returns the length of the cell that it replaces, if the row was written before.
     pub(super) fn insert(&mut self, row: &[u8], cell: Write) -> Option<usize> {
-        self.insert_hashed(row, Tree::hash(row), cell)
+        self.insert_hashed(row, Tree::hash(row), cell, false)
     }
 
     #[inline(always)]
-    pub(super) fn insert_hashed(&mut self, row: &[u8], hash: u64, cell: Write) -> Option<usize> {
+    pub(super) fn insert_hashed(
+        &mut self,
+        row: &[u8],
+        hash: u64,
+        cell: Write,
+        keeps_value: bool,
+    ) -> Option<usize> {
         self.note(row);
-        let earlier = self.rows.insert(row, hash, Written { cell, step: self.step });
+        let keeps_value = keeps_value && self.rows.get(row, hash).is_none_or(|earlier| earlier.keeps_value);
+        let earlier = self.rows.insert(row, hash, Written { cell, step: self.step, keeps_value });
         let own = earlier.as_ref().filter(|earlier| earlier.step != INHERITED);
         let bytes = own.map(|earlier| earlier.cell.as_ref().map_or(0, Vec::len));
         self.log_undo(row, earlier);
@@ -267,32 +296,37 @@ impl Overlay {
         own.map(|(row, written)| (row, written.cell))
     }
 
-    /// Removes and returns the first of its own writes. Nothing can be read or written afterwards.
+    /// Removes and returns one of its own writes. Nothing can be read or written until none is left.
     pub fn pop(&mut self) -> Option<(&[u8], Write)> {
         if std::mem::take(&mut self.has_inherited) {
             self.rows.retain(|written| written.step != INHERITED);
         }
-        self.rows.pop(true).map(|(row, _, written)| (row, written.cell))
+        self.rows.pop().map(|(row, _, written)| (row, written.cell))
     }
 
-    /// Like [`Overlay::pop`], with the hash of the row. A few rows come in any order.
+    /// Like [`Overlay::pop`], with all that the tree needs.
     #[inline]
-    pub fn pop_any(&mut self) -> Option<(&[u8], u64, Write)> {
+    pub fn pop_any(&mut self) -> Option<Leaving<'_>> {
         debug_assert!(!self.has_inherited, "only a session inherits rows");
-        self.rows.pop(false).map(|(row, hash, written)| (row, hash, written.cell))
+        self.rows.pop().map(|(row, hash, Written { cell, keeps_value, .. })| Leaving {
+            row,
+            hash,
+            cell,
+            keeps_value,
+        })
     }
 
     /// Prepares it for another transaction. Returns false unless it is empty and has only small buffers.
     #[inline]
     pub(super) fn reset(&mut self) -> bool {
-        (self.endings, self.collections) = (0, 0);
+        (self.endings, self.collection, self.earlier_collections) = (0, None, None);
         self.step == 0 && self.flushes.is_empty() && self.effects.is_unused() && self.rows.reset()
     }
 
     /// The hashes of some metadata rows, if it has several rows and no element.
     pub fn few_hashes(&self) -> impl Iterator<Item = u64> {
         let hashes = self.rows.few_hashes();
-        let count = if hashes.len() > 1 && self.collections == 0 { hashes.len() } else { 0 };
+        let count = if hashes.len() > 1 && self.collection.is_none() { hashes.len() } else { 0 };
         hashes.take(count)
     }
 
@@ -334,10 +368,8 @@ mod tests {
                     model = before_job;
                 }
             }
-            assert!(
-                std::iter::from_fn(|| overlay.pop().map(|(row, cell)| (row.to_vec(), cell))).eq(model),
-                "seed {seed}"
-            );
+            let rows = std::iter::from_fn(|| overlay.pop().map(|(row, cell)| (row.to_vec(), cell)));
+            assert_eq!(BTreeMap::from_iter(rows), model, "seed {seed}");
         }
     }
 

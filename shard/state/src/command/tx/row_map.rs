@@ -1,6 +1,6 @@
 //! An ordered map of rows that sorts them only on demand.
 //!
-//! Most transactions read and write single rows, and need their order only at the end. So new rows go to a list, and
+//! Most transactions read and write single rows, and never need their order. So new rows go to a list, and
 //! their names to one buffer. A long list gets a hash index. Its rows move to a B-tree when a scan needs them, or when
 //! it is full. Each row is in only one of the two.
 
@@ -11,8 +11,8 @@ use hashbrown::HashTable;
 use pinion_lsm::Tree;
 
 /// These bound the time that one sort takes.
-const RECENT_ROWS_MAX: usize = if cfg!(test) { 5 } else { 1536 };
-const NAMES_BYTES_MAX: usize = 96 << 10;
+const RECENT_ROWS_MAX: usize = if cfg!(test) { 5 } else { 16 << 10 };
+const NAMES_BYTES_MAX: usize = 1 << 20;
 /// The rows of most commands need no index, and fit without growing.
 const FEW_ROWS: usize = if cfg!(test) { 2 } else { 10 };
 const FIRST_NAMES_BYTES: usize = 512;
@@ -67,7 +67,7 @@ impl<V> RowMap<V> {
 
     /// Makes room for about this many rows.
     pub fn reserve(&mut self, rows: usize) {
-        let rows = rows.min(RECENT_ROWS_MAX);
+        let rows = rows.min(RECENT_ROWS_MAX / 8);
         if rows > FEW_ROWS {
             self.recent.reserve(rows);
             self.names.reserve(rows * (FIRST_NAMES_BYTES / FEW_ROWS));
@@ -163,9 +163,9 @@ impl<V> RowMap<V> {
         self.recent.drain(..).map(|recent| (recent.name(&self.names), recent.value))
     }
 
-    /// Removes the first row, or any of a few unless it `needs_order`. Until the map is empty, it allows no other access.
+    /// Removes any row. Until the map is empty, it allows no other access.
     #[inline(always)]
-    pub fn pop(&mut self, needs_order: bool) -> Option<(&[u8], u64, V)> {
+    pub fn pop(&mut self) -> Option<(&[u8], u64, V)> {
         if self.has_sorted() {
             self.sorted();
             let (row, value) = self.sorted.pop_first()?;
@@ -174,24 +174,13 @@ impl<V> RowMap<V> {
         }
         if !self.is_leaving {
             self.index.clear();
-            if needs_order || self.recent.len() > FEW_ROWS {
-                self.sort_descending();
+            if self.recent.len() > FEW_ROWS {
+                // Long commands mostly write in order, which leaves the pool full leaves.
+                self.recent.reverse();
             }
         }
         self.is_leaving = self.recent.len() > 1;
         self.recent.pop().map(|recent| (recent.name(&self.names), recent.hash, recent.value))
-    }
-
-    #[inline(never)]
-    fn sort_descending(&mut self) {
-        // The first bytes hold a hash of the key, so they decide most comparisons.
-        self.recent.sort_unstable_by(|a, b| {
-            let [a, b] = [a, b].map(|recent| recent.name(&self.names));
-            match (a.first_chunk(), b.first_chunk()) {
-                (Some(&a), Some(&b)) if a != b => u64::from_be_bytes(b).cmp(&u64::from_be_bytes(a)),
-                _ => b.cmp(a),
-            }
-        });
     }
 
     /// Drops the recent rows. Returns the others, which may be too many to drop at once.
@@ -226,13 +215,12 @@ mod tests {
                     ),
                 }
             }
-            for (row, value) in model {
-                assert!(
-                    !map.is_empty() && map.pop(true) == Some((&row[..], Tree::hash(&row), value)),
-                    "seed {seed}"
-                );
+            while !model.is_empty() {
+                assert!(!map.is_empty(), "seed {seed}");
+                let (row, hash, value) = map.pop().unwrap();
+                assert_eq!((hash, model.remove(row)), (Tree::hash(row), Some(value)), "seed {seed}");
             }
-            assert!(map.is_empty() && map.pop(true).is_none(), "seed {seed}");
+            assert!(map.is_empty() && map.pop().is_none(), "seed {seed}");
         }
     }
 }

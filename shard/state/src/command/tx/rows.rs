@@ -410,6 +410,13 @@ impl Tx {
         self.write(&self.metadata_row(&key), Some(cell))
     }
 
+    /// Writes the metadata row of a key from a new header and the value that it has.
+    pub fn put_header(&mut self, key: Key<'_>, mut header: Vec<u8>, value: &[u8]) -> Done {
+        let row = self.metadata_row(&key);
+        header.extend_from_slice(value);
+        self.write_hashed(&row, Tree::hash(&row), Some(header), true)
+    }
+
     /// Deletes a key. The element rows of a collection become garbage and are reclaimed later.
     pub fn delete(&mut self, key: Key<'_>) -> Done {
         self.write(&self.metadata_row(&key), None)

@@ -59,6 +59,9 @@ impl Tx {
                 let mut value_bytes = None;
                 cell = Vec::with_capacity(CELL_BYTES);
                 let write = execute_one(command, env, row, &mut cell, |reply| value_bytes = put(reply, out));
+                if write == Write::Header {
+                    cell.extend_from_slice(row?.value);
+                }
                 Some((write, value_bytes?, row.map_or(0, |row| row.value.len())))
             })?;
         if self.context.notifies {
@@ -68,10 +71,10 @@ impl Tx {
         }
         Some(self.count_reply(reply_start, value_bytes).and_then(|()| match write {
             Write::Nothing => Ok(()),
-            Write::Put => self.write_hashed(&name, hash, Some(cell)),
+            Write::Put | Write::Header => self.write_hashed(&name, hash, Some(cell), false),
             Write::Delete => {
                 self.removed.bytes += old_bytes;
-                self.write_hashed(&name, hash, None)
+                self.write_hashed(&name, hash, None, false)
             }
         }))
     }

@@ -1,7 +1,9 @@
 //! Iteration over a dictionary, and the pages of HSCAN and SSCAN.
 
 use super::inline::split_entry;
-use super::{POSITION_BYTES, is_long, resolve, split_cell};
+use super::{POSITION_BYTES, Window, is_long, resolve, split_cell};
+use crate::command::operation::sorted_set::SCORE_BYTES;
+use crate::command::operation::varint::take_item;
 use crate::command::read::Glob;
 use crate::command::tx::{Done, Elements, Scan, Tx};
 use crate::encoding::part::Part;
@@ -11,9 +13,6 @@ use crate::limits::PAGE_BYTES_MAX;
 
 /// Steps of matching a long field that count as one row of work.
 const GLOB_STEPS: usize = 1024;
-
-const WINDOW_ENTRIES: usize = 512;
-const WINDOW_BYTES: usize = 128 << 10;
 
 /// A field and its value.
 #[derive(Default)]
@@ -25,6 +24,33 @@ pub(crate) struct Entry {
     pub value: Vec<u8>,
 }
 
+/// An entry as it is stored.
+#[derive(Clone, Copy)]
+pub(crate) struct Lent<'e> {
+    /// `None` unless the entry comes from an entry row.
+    pub position: Option<u64>,
+    /// The [name](super::Name) of its field.
+    pub name: &'e [u8],
+    pub value: &'e [u8],
+    /// Whether the field has expired.
+    pub is_hidden: bool,
+}
+
+impl Lent<'_> {
+    fn to_entry(self) -> Entry {
+        let position = self.position.unwrap_or(0);
+        Entry { position, index_key: None, field: self.name.to_vec(), value: self.value.to_vec() }
+    }
+}
+
+/// The position and the field in the name of an entry row.
+#[inline]
+fn split_name(name: &[u8]) -> Result<(u64, &[u8]), RowError> {
+    let (&[_, a, b, c, d, e, f], field) =
+        name.split_first_chunk::<{ 1 + POSITION_BYTES }>().ok_or_else(|| RowError::of(name))?;
+    Ok((u64::from_be_bytes([0, 0, a, b, c, d, e, f]), field))
+}
+
 /// Iterates over the entries of a dictionary.
 #[expect(clippy::large_enum_variant, reason = "a box would cost each scan an allocation")]
 pub(crate) enum Entries<'d> {
@@ -32,8 +58,8 @@ pub(crate) enum Entries<'d> {
     Inline(&'d [u8]),
     /// Fields without values.
     Listed(std::vec::IntoIter<Vec<u8>>),
-    /// Fields and their values.
-    Pairs(std::vec::IntoIter<(Vec<u8>, Vec<u8>)>),
+    /// The page of a small sorted set. The value of a member is its encoded score.
+    Scored(&'d [u8]),
     /// Entry rows in the order of their positions.
     Large { elements: &'d Elements, scan: Scan, index_key_min: u64 },
 }
@@ -55,16 +81,71 @@ impl Entries<'_> {
         }
     }
 
-    /// The next entries, which a session looks up elsewhere together. It is empty at the end.
-    pub async fn next_window(&mut self, tx: &mut Tx) -> Done<Vec<Entry>> {
-        let (mut window, mut bytes) = (Vec::new(), 0);
-        while bytes < WINDOW_BYTES
-            && let Some(entry) = self.next(tx).await?
-        {
-            bytes += WINDOW_BYTES / WINDOW_ENTRIES + entry.field.len();
-            window.push(entry);
+    /// Lends the next entries to `each`, until that returns false. `each` must not read or write rows.
+    pub async fn visit(
+        &mut self,
+        tx: &mut Tx,
+        mut each: impl FnMut(&mut Tx, Lent<'_>) -> Done<bool>,
+    ) -> Done {
+        let mut lend = |tx: &mut Tx, name: &[u8], value: &[u8]| {
+            each(tx, Lent { position: None, name, value, is_hidden: false })
+        };
+        loop {
+            let goes_on = match self {
+                Self::Inline(rest) => split_entry(rest).map(|(field, value)| lend(tx, field, value)),
+                Self::Listed(fields) => fields.next().map(|field| lend(tx, &field, b"")),
+                Self::Scored(rest) => {
+                    take_item(rest).map(|key| lend(tx, &key[SCORE_BYTES..], &key[..SCORE_BYTES]))
+                }
+                Self::Large { .. } => break,
+            };
+            if goes_on.transpose()? != Some(true) {
+                return Ok(());
+            }
         }
-        Ok(window)
+        let Self::Large { scan, index_key_min, .. } = self else { unreachable!("the others have ended") };
+        let mut lend = |tx: &mut Tx, name: &[u8], cell: &[u8]| {
+            let ((position, name), (index_key, value)) = (split_name(name)?, split_cell(cell)?);
+            let is_hidden = index_key.is_some_and(|key| key < *index_key_min);
+            each(tx, Lent { position: Some(position), name, value, is_hidden })
+        };
+        Box::pin(scan.visit(tx, &mut lend)).await
+    }
+
+    /// Replaces the content of a window by the next `count_max` entries, or by fewer if it is full. Returns whether
+    /// more may follow.
+    pub async fn refill(&mut self, tx: &mut Tx, window: &mut Window, count_max: usize) -> Done<bool> {
+        window.clear();
+        self.visit_resolved(tx, |_, Lent { position, name, value, .. }| {
+            window.push(position, name, value);
+            Ok(!window.is_full() && window.len() < count_max)
+        })
+        .await?;
+        Ok(window.is_full() || window.len() == count_max)
+    }
+
+    /// Like [`Entries::visit`], without expired fields, and with each field in place of its name.
+    pub async fn visit_resolved(
+        &mut self,
+        tx: &mut Tx,
+        mut each: impl FnMut(&mut Tx, Lent<'_>) -> Done<bool>,
+    ) -> Done {
+        loop {
+            let mut long = None;
+            self.visit(tx, |tx, entry| match entry {
+                Lent { is_hidden: true, .. } => Ok(true),
+                Lent { position: Some(_), name, .. } if is_long(name) => {
+                    Ok(long.replace(entry.to_entry()).is_some())
+                }
+                entry => each(tx, entry),
+            })
+            .await?;
+            let Some(long) = long else { return Ok(()) };
+            let Entry { position, field, value, .. } = self.resolve(tx, long).await?;
+            if !each(tx, Lent { position: Some(position), name: &field, value: &value, is_hidden: false })? {
+                return Ok(());
+            }
+        }
     }
 
     /// Lends all remaining fields and values to `each`, which must not read or write rows.
@@ -73,29 +154,22 @@ impl Entries<'_> {
         tx: &mut Tx,
         mut each: impl FnMut(&mut Tx, &[u8], &[u8]) -> Done,
     ) -> Done {
-        match self {
-            Self::Inline(rest) => {
-                std::iter::from_fn(|| split_entry(rest)).try_for_each(|(field, value)| each(tx, field, value))
+        self.visit_resolved(tx, |tx, entry| each(tx, entry.name, entry.value).map(|()| true)).await
+    }
+
+    /// The entry after the next `count` ones, with the name of its field. Expired fields do not count. If there are too
+    /// few, it returns how many more would have to be skipped.
+    pub async fn nth_named(&mut self, tx: &mut Tx, mut count: u64) -> Done<Result<Entry, u64>> {
+        let mut found = None;
+        self.visit(tx, |_, entry| {
+            match count.checked_sub(u64::from(!entry.is_hidden)) {
+                Some(left) => count = left,
+                None => found = Some(entry.to_entry()),
             }
-            Self::Listed(fields) => fields.try_for_each(|field| each(tx, &field, b"")),
-            Self::Pairs(pairs) => pairs.try_for_each(|(field, value)| each(tx, &field, &value)),
-            Self::Large { elements, scan, index_key_min } => loop {
-                let mut long = None;
-                let mut lend = |tx: &mut Tx, name: &[u8], cell: &[u8]| {
-                    let field = name.get(1 + POSITION_BYTES..).ok_or_else(|| RowError::of(name))?;
-                    match split_cell(cell)? {
-                        (Some(index_key), _) if index_key < *index_key_min => {}
-                        (_, value) if is_long(field) => long = Some((field.to_vec(), value.to_vec())),
-                        (_, value) => each(tx, field, value)?,
-                    }
-                    Ok(long.is_none())
-                };
-                Box::pin(scan.visit(tx, &mut lend)).await?;
-                let Some((name, value)) = long else { return Ok(()) };
-                let field = resolve(tx, elements, name).await?;
-                each(tx, &field, &value)?;
-            },
-        }
+            Ok(found.is_none())
+        })
+        .await?;
+        Ok(found.ok_or(count))
     }
 
     /// Replaces the name of an entry's field by the field.
@@ -126,13 +200,14 @@ impl Entries<'_> {
                 ..Entry::default()
             })),
             Self::Listed(fields) => Ok(fields.next().map(|field| Entry { field, ..Entry::default() })),
-            Self::Pairs(pairs) => {
-                Ok(pairs.next().map(|(field, value)| Entry { field, value, ..Entry::default() }))
-            }
+            Self::Scored(rest) => Ok(take_item(rest).map(|key| Entry {
+                field: key[SCORE_BYTES..].to_vec(),
+                value: key[..SCORE_BYTES].to_vec(),
+                ..Entry::default()
+            })),
             Self::Large { scan, .. } => {
                 let Some((name, mut cell)) = scan.next(tx).await? else { return Ok(None) };
-                let (head, field) = name.split_at_checked(1 + POSITION_BYTES).ok_or(RowError::of(name))?;
-                let position = head[1..].iter().fold(0, |position, &byte| position << 8 | u64::from(byte));
+                let (position, field) = split_name(name)?;
                 let (index_key, value) = split_cell(&cell)?;
                 cell.drain(..cell.len() - value.len());
                 Ok(Some(Entry { position, index_key, field: field.to_vec(), value: cell }))
@@ -154,31 +229,47 @@ impl Entries<'_> {
         Page { count, pattern, values }: Page<'_>,
         reply_value: fn(&mut Tx, &[u8]) -> Done,
     ) -> Done {
-        let (mut page, mut seen, mut seen_bytes, mut last) = (Vec::new(), 0, 0, None);
-        let next_cursor = loop {
-            let Some(entry) = self.next_stored(tx).await? else { break 0 };
-            let is_full = seen >= count || seen_bytes >= PAGE_BYTES_MAX;
-            if is_full && last.is_some_and(|last| last != entry.position) {
-                break entry.position;
+        // `shown` says which entries of `page` go into the reply.
+        let (mut page, mut shown, mut seen_bytes, mut last) = (Window::default(), Vec::new(), 0, None);
+        let mut next_cursor = 0;
+        loop {
+            let mut long = None;
+            self.visit(tx, |_, entry| {
+                let (position, is_full) =
+                    (entry.position.unwrap_or(0), page.len() as u64 >= count || seen_bytes >= PAGE_BYTES_MAX);
+                if is_full && last.is_some_and(|last| last != position) {
+                    next_cursor = position;
+                    return Ok(false);
+                }
+                last = Some(position);
+                shown.push(!entry.is_hidden);
+                if entry.position.is_some() && is_long(entry.name) {
+                    long = Some(entry.to_entry());
+                    return Ok(false);
+                }
+                seen_bytes += entry.name.len() + entry.value.len();
+                page.push(Some(position), entry.name, if values { entry.value } else { b"" });
+                Ok(true)
+            })
+            .await?;
+            let Some(long) = long else { break };
+            let Entry { position, field, value, .. } = self.resolve(tx, long).await?;
+            seen_bytes += field.len() + value.len();
+            page.push(Some(position), &field, &value);
+        }
+        if let Some(pattern) = pattern {
+            for ((field, _), is_shown) in page.iter().zip(&mut shown) {
+                *is_shown &= matches(tx, pattern, field).await?;
             }
-            let entry = self.resolve(tx, entry).await?;
-            (seen, last) = (seen + 1, Some(entry.position));
-            seen_bytes += entry.field.len() + entry.value.len();
-            let is_match = match pattern {
-                Some(pattern) => matches(tx, pattern, &entry.field).await?,
-                None => true,
-            };
-            if is_match && !self.hides(&entry) {
-                page.push(entry);
-            }
-        };
+        }
+        page.retain(shown);
         tx.reply(Part::Array(2))?;
-        tx.reply(Part::Bulk(next_cursor.to_string().as_bytes()))?;
+        tx.reply(Part::Bulk(itoa::Buffer::new().format(next_cursor).as_bytes()))?;
         tx.reply(Part::array(page.len() << usize::from(values)))?;
-        for entry in &page {
-            tx.reply(Part::Bulk(&entry.field))?;
+        for (field, value) in page.iter() {
+            tx.reply(Part::Bulk(field))?;
             if values {
-                reply_value(tx, &entry.value)?;
+                reply_value(tx, value)?;
             }
         }
         Ok(())

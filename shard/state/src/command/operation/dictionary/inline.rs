@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use crate::operation::varint::copy_with_room;
+
 /// Bytes of an entry besides its field and value.
 const HEADER_BYTES: usize = 4;
 
@@ -29,7 +31,7 @@ impl Inline {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes;
         let len = std::iter::from_fn(|| split_entry(&mut rest)).count();
-        rest.is_empty().then(|| Self { bytes: bytes.to_vec(), len })
+        rest.is_empty().then(|| Self { bytes: copy_with_room(bytes), len })
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -46,7 +48,8 @@ impl Inline {
         loop {
             let start = self.bytes.len() - rest.len();
             let (name, value) = split_entry(&mut rest)?;
-            if name == field {
+            // Fields mostly differ in their lengths or at one end, which spares a call.
+            if (name.first(), name.last()) == (field.first(), field.last()) && name == field {
                 return Some((start..self.bytes.len() - rest.len(), value));
             }
         }
@@ -65,7 +68,18 @@ impl Inline {
         }
         self.len += usize::from(old.is_empty());
         let lengths = [field, value].map(|bytes| (bytes.len() as u16).to_le_bytes());
-        self.bytes.splice(old, [lengths.as_flattened(), field, value].concat());
+        if old.len() == HEADER_BYTES + field.len() + value.len() {
+            self.bytes[old.end - value.len()..old.end].copy_from_slice(value);
+            return true;
+        }
+        [lengths.as_flattened(), field, value]
+            .into_iter()
+            .for_each(|part| self.bytes.extend_from_slice(part));
+        if old.start < end {
+            let added = self.bytes.len() - end;
+            self.bytes[old.end..].rotate_right(added);
+            self.bytes.drain(old);
+        }
         true
     }
 

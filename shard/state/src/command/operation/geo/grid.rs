@@ -49,14 +49,24 @@ fn slice_bounds(index: u32, max: f64, bits: u32) -> Range<f64> {
     edge(index)..edge(index.wrapping_add(1))
 }
 
+/// Mask number `n` has runs of `1 << n` bits, with gaps of the same length.
+const RUNS: [u64; 6] = [
+    0x5555_5555_5555_5555,
+    0x3333_3333_3333_3333,
+    0x0f0f_0f0f_0f0f_0f0f,
+    0x00ff_00ff_00ff_00ff,
+    0x0000_ffff_0000_ffff,
+    0x0000_0000_ffff_ffff,
+];
+
 /// Puts the bits of the row in the even places, and those of the column in the odd ones.
 fn interleave(column: u32, row: u32) -> u64 {
-    let spread = |index: u32| (0..32).fold(0, |bits, bit| bits | u64::from(index >> bit & 1) << (2 * bit));
+    let spread = |index: u32| (0..5).rfold(u64::from(index), |bits, n| (bits | bits << (1 << n)) & RUNS[n]);
     spread(column) << 1 | spread(row)
 }
 
 fn even_bits(bits: u64) -> u32 {
-    (0..32).fold(0, |index, bit| index | ((bits >> (2 * bit) & 1) as u32) << bit)
+    (0..5).fold(bits & RUNS[0], |bits, n| (bits | bits >> (1 << n)) & RUNS[n + 1]) as u32
 }
 
 impl Point {
@@ -115,6 +125,11 @@ impl Shape {
     /// The distance in meters from the center to a point within the shape.
     pub(super) fn distance_within(self, center: Point, point: Point) -> Option<f64> {
         let width = self.width * self.unit_meters;
+        // Most points of the cells are too far north or south. The margin exceeds any error of rounding.
+        let north = EARTH_RADIUS_METERS * RADIANS_PER_DEGREE * (point.latitude - center.latitude).abs();
+        if north > 1.0 + 1.001 * self.height.map_or(width, |height| height * self.unit_meters / 2.0) {
+            return None;
+        }
         let Some(height) = self.height else {
             return Some(center.meters_to(point)).filter(|&meters| meters <= width);
         };

@@ -120,6 +120,7 @@ pub(super) async fn hexpire(
     let (mut hash, at) = (Hash::open(tx, key).await?, deadline(tx, millis, absolute)?);
     let (is_past, mut has_changed) = (at <= tx.context().env.time_ms, false);
     tx.reply(Part::Array(fields.count()))?;
+    hash.prefetch(tx, fields.count(), fields.iter());
     for field in fields.iter() {
         let reply = match hash.field(tx, field).await? {
             None => NO_FIELD,
@@ -152,8 +153,8 @@ pub(super) async fn hpersist(tx: &mut Tx, HPersist { key, fields }: HPersist<'_>
 pub(super) async fn httl(tx: &mut Tx, HTtl { key, in_millis, absolute, fields }: HTtl<'_>) -> Done {
     let (hash, env) = (Hash::open(tx, key).await?, tx.context().env);
     tx.reply(Part::Array(fields.count()))?;
-    for field in fields.iter() {
-        let reply = match hash.field(tx, field).await?.map(|field| field.deadline_ms) {
+    let mut reply = |tx: &mut Tx, found: Option<(Option<u64>, &[u8])>| {
+        let reply = match found.map(|(deadline_ms, _)| deadline_ms) {
             None => NO_FIELD,
             Some(None) => NO_DEADLINE,
             Some(Some(at)) => {
@@ -162,9 +163,9 @@ pub(super) async fn httl(tx: &mut Tx, HTtl { key, in_millis, absolute, fields }:
                 (if in_millis { millis } else { millis.div_ceil(1_000) }).cast_signed()
             }
         };
-        tx.reply(reply)?;
-    }
-    Ok(())
+        tx.reply(reply)
+    };
+    hash.fields(tx, fields, &mut reply).await
 }
 
 pub(super) async fn hreap(tx: &mut Tx, HReap { key }: HReap<'_>) -> Done {

@@ -72,11 +72,9 @@ async fn in_one_pass(
     }
     let (mut entries, mut next_rank, mut held_bytes) = (hash.entries(tx, 0)?, 0, 0);
     for (&rank, slot) in &mut drawn {
-        for _ in next_rank..rank {
-            entries.next_named(tx).await?;
-        }
+        let named = entries.nth_named(tx, rank - next_rank).await?.map_err(|_| inconsistent())?;
         next_rank = rank + 1;
-        let mut entry = entries.next(tx).await?.ok_or_else(inconsistent)?;
+        let mut entry = entries.resolve(tx, named).await?;
         if !values {
             entry.value = Vec::new();
         }
@@ -99,11 +97,9 @@ async fn by_seeking(tx: &mut Tx, hash: &Hash<'_>) -> Done<Entry> {
     // A window that reaches the end continues at the first field.
     for position in [position, 0] {
         let mut entries = hash.entries(tx, position)?;
-        while let Some(entry) = entries.next_named(tx).await? {
-            if skips == 0 {
-                return entries.resolve(tx, entry).await;
-            }
-            skips -= 1;
+        match entries.nth_named(tx, skips).await? {
+            Ok(entry) => return entries.resolve(tx, entry).await,
+            Err(left) => skips = left,
         }
     }
     Err(inconsistent())

@@ -5,8 +5,9 @@
 
 use bytes::Bytes;
 
+use super::Fields;
 use super::deadlines::Deadlines;
-use crate::command::operation::dictionary::{Entries, Head, Inline, Large, Name, Stored};
+use crate::command::operation::dictionary::{Entries, Found, Head, Inline, Large, Name, Stored};
 use crate::command::tx::{Class, Done, Tx};
 use crate::limits::EXPIRED_FIELDS_PER_PASS;
 use crate::{Key, KeyType};
@@ -114,6 +115,38 @@ impl<'k> Hash<'k> {
                 stored.map(|Stored { index_key, value }| Field { value, deadline_ms: index_key })
             }
         })
+    }
+
+    /// Lends the deadline and the value of each field to `each`, or `None` if it is absent or has expired.
+    pub async fn fields(&self, tx: &mut Tx, fields: Fields<'_>, each: Found<'_>) -> Done {
+        let now_ms = tx.context().env.time_ms;
+        let mut each = |tx: &mut Tx, found: Option<(Option<u64>, &[u8])>| {
+            each(tx, found.filter(|(deadline_ms, _)| deadline_ms.is_none_or(|at| at >= now_ms)))
+        };
+        match &self.body {
+            Body::Large(large, _) if fields.count() > 1 => {
+                return Box::pin(large.look_up_all(tx, fields.iter(), &mut each)).await;
+            }
+            _ => {}
+        }
+        for field in fields.iter() {
+            if let Body::Inline(inline) = &self.body {
+                tx.pace().await?;
+                each(tx, inline.get(field).map(|value| (None, value)))?;
+            } else {
+                let found = self.field(tx, field).await?;
+                each(tx, found.as_ref().map(|found| (found.deadline_ms, &found.value[..])))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Prefetches `count` fields that the command is going to change.
+    #[inline]
+    pub fn prefetch<'f>(&self, tx: &Tx, count: u32, fields: impl Iterator<Item = &'f [u8]>) {
+        if let Body::Large(large, _) = &self.body {
+            large.prefetch(tx, count, fields);
+        }
     }
 
     pub async fn get(&self, tx: &mut Tx, field: &[u8]) -> Done<Option<Bytes>> {

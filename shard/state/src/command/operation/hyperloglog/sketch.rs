@@ -12,6 +12,8 @@
 
 use std::borrow::Cow;
 
+use pinion_io::with_vectors;
+
 use super::estimate::{Histogram, estimate};
 use super::sparse::{self, Raised};
 use crate::command::tx::{Done, Pieces, Tx};
@@ -66,7 +68,7 @@ fn pack(registers: [u8; 4]) -> [u8; 3] {
 }
 
 /// Like [`unpack`] for 8 registers. Each step moves the upper half of every field into the next lane.
-#[inline]
+#[inline(always)]
 const fn unpack_eight([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
     let bits = u64::from_le_bytes([a, b, c, 0, d, e, f, 0]);
     let bits = bits & 0x0000_0fff_0000_0fff | bits << 4 & 0x0fff_0000_0fff_0000;
@@ -232,15 +234,22 @@ impl<'a> Sketch<'a> {
 pub(super) fn merge_dense(sketch: &[u8], registers: &mut [u8]) {
     // Blocks, because the maximum of single groups does not compile to vector instructions.
     let blocks = sketch[HEADER_BYTES..].as_chunks::<{ BLOCK_REGISTERS / 4 * 3 }>().0;
-    for (registers, block) in registers.as_chunks_mut::<BLOCK_REGISTERS>().0.iter_mut().zip(blocks) {
-        let values: [_; BLOCK_REGISTERS / 8] =
-            std::array::from_fn(|at| unpack_eight(block.as_chunks().0[at]));
-        raise_all(registers, values.as_flattened());
-    }
+    with_vectors(
+        #[inline(always)]
+        || {
+            for (registers, block) in registers.as_chunks_mut::<BLOCK_REGISTERS>().0.iter_mut().zip(blocks) {
+                let mut values = [[0; 8]; BLOCK_REGISTERS / 8];
+                for (values, &packed) in values.iter_mut().zip(block.as_chunks().0) {
+                    *values = unpack_eight(packed);
+                }
+                raise_all(registers, values.as_flattened());
+            }
+        },
+    );
 }
 
 /// Raises each register to the value at its index.
-#[inline]
+#[inline(always)]
 pub(super) fn raise_all(registers: &mut [u8], values: &[u8]) {
     registers.iter_mut().zip(values).for_each(|(register, &value)| *register = value.max(*register));
 }
@@ -249,14 +258,19 @@ pub(super) fn raise_all(registers: &mut [u8], values: &[u8]) {
 pub(super) fn count_registers(registers: &[u8]) -> i64 {
     // Most registers share a few values. Counting one value in a block takes a few vector instructions.
     let mut histogram: Histogram = [0; _];
-    for block in registers.as_chunks::<BLOCK_REGISTERS>().0 {
-        let (mut value, mut left) = (block.iter().copied().fold(u8::MAX, u8::min), BLOCK_REGISTERS);
-        while left > 0 {
-            let count: u8 = block.iter().map(|&register| u8::from(register == value)).sum();
-            histogram[usize::from(value)] += u32::from(count);
-            (value, left) = (value + 1, left - usize::from(count));
-        }
-    }
+    with_vectors(
+        #[inline(always)]
+        || {
+            for block in registers.as_chunks::<BLOCK_REGISTERS>().0 {
+                let (mut value, mut left) = (block.iter().copied().fold(u8::MAX, u8::min), BLOCK_REGISTERS);
+                while left > 0 {
+                    let count: u8 = block.iter().map(|&register| u8::from(register == value)).sum();
+                    histogram[usize::from(value)] += u32::from(count);
+                    (value, left) = (value + 1, left - usize::from(count));
+                }
+            }
+        },
+    );
     estimate(&histogram)
 }
 

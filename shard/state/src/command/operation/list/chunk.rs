@@ -3,7 +3,7 @@
 //! Each element is its length as a varint (LEB128), then its bytes.
 
 use super::End;
-use crate::operation::varint::{copy_with_room, insert_item};
+use crate::operation::varint::{copy_with_room, insert_item, take_item};
 pub(super) use crate::operation::varint::{put_varint, take_varint};
 
 /// Consecutive elements in their stored form.
@@ -18,20 +18,11 @@ pub(super) const fn stored_bytes(element: &[u8]) -> usize {
     (element.len() | 1).ilog2() as usize / 7 + 1 + element.len()
 }
 
-#[inline]
-fn take_element<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let mut rest = *input;
-    let len = take_varint(&mut rest)?;
-    let element = rest.split_off(..usize::try_from(len).ok()?)?;
-    *input = rest;
-    Some(element)
-}
-
 impl Chunk {
     /// Returns `None` if `bytes` are not whole elements.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes;
-        let len = std::iter::from_fn(|| take_element(&mut rest)).count();
+        let len = std::iter::from_fn(|| take_item(&mut rest)).count();
         rest.is_empty().then(|| Self { bytes: copy_with_room(bytes), len })
     }
 
@@ -60,7 +51,7 @@ impl Chunk {
     /// The elements from left to right.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.bytes[..];
-        std::iter::from_fn(move || take_element(&mut rest))
+        std::iter::from_fn(move || take_item(&mut rest))
     }
 
     /// The elements, beginning at one end.

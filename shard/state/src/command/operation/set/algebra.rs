@@ -1,8 +1,8 @@
 //! Intersection, union and difference.
 //!
 //! The entry rows of all large sets are in one order. A union merges them. An intersection or a
-//! difference reads one set in that order and looks each member up in the others, so successive
-//! lookups reach the same blocks.
+//! difference reads one set in that order and looks up a [window](Window) of members at a time in the
+//! others, so successive lookups reach the same blocks.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,9 @@ use super::integers::INTEGERS_MAX;
 use super::storage::{MEMBER_OVERHEAD_BYTES, SHORT_BYTES_MAX};
 use super::{SCombine, SInterCard, SStore, Set};
 use crate::command::execute::number::parse_int;
-use crate::command::operation::dictionary::{Entries, PREFIX_BYTES, inconsistent, is_long, position_of};
+use crate::command::operation::dictionary::{
+    Entries, PREFIX_BYTES, Window, inconsistent, is_long, position_of,
+};
 use crate::command::operation::{Argument, Piece, Sequence};
 use crate::command::tx::{Class, Done, Need, Stop, Tx};
 use crate::encoding::part::Part;
@@ -95,7 +97,12 @@ impl Held {
 /// Receives each member of a result once, and returns whether it wants more.
 type Sink<'s> = &'s mut dyn FnMut(&mut Tx, &[u8]) -> Done<bool>;
 
-async fn combine(tx: &mut Tx, operator: Operator, keys: Sequence<'_, Key<'_>>, sink: Sink<'_>) -> Done {
+async fn combine(
+    tx: &mut Tx,
+    operator: Operator,
+    keys: Sequence<'_, Key<'_>>,
+    (sink, window_max): (Sink<'_>, usize),
+) -> Done {
     let (mut sets, mut held) = (Vec::new(), Held::default());
     let mut shortest = 0;
     for key in keys.iter() {
@@ -109,61 +116,35 @@ async fn combine(tx: &mut Tx, operator: Operator, keys: Sequence<'_, Key<'_>>, s
     match operator {
         _ if sets.is_empty() => Ok(()),
         Operator::Union => merge(tx, &sets, held, sink).await,
-        Operator::Intersection => filter(tx, &sets.swap_remove(shortest), &sets, true, sink).await,
-        Operator::Difference => filter(tx, &sets[0], &sets[1..], false, sink).await,
+        Operator::Intersection => {
+            filter(tx, (&sets.swap_remove(shortest), &sets), true, (sink, window_max)).await
+        }
+        Operator::Difference => filter(tx, (&sets[0], &sets[1..]), false, (sink, window_max)).await,
     }
 }
 
-/// Passes on the members of `first` that are in all of the others, or in none of them.
-async fn filter(tx: &mut Tx, first: &Set<'_>, others: &[Set<'_>], in_all: bool, sink: Sink<'_>) -> Done {
-    if tx.is_session() {
-        return Box::pin(filter_windows(tx, first, others, in_all, sink)).await;
-    }
-    let mut members = if first.is_short() { first.members(tx)? } else { first.entries(tx, 0)?.into() };
-    'members: while let Some(member) = members.next(tx).await? {
-        for other in others {
-            if other.contains(tx, &member).await? != in_all {
-                continue 'members;
-            }
-        }
-        if !sink(tx, &member)? {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Like [`filter`], with one round trip for many lookups.
-async fn filter_windows(
+/// Passes on the members of `first` that are in all of the others, or in none of them. It looks up `window_max` at a time.
+async fn filter(
     tx: &mut Tx,
-    first: &Set<'_>,
-    others: &[Set<'_>],
+    (first, others): (&Set<'_>, &[Set<'_>]),
     in_all: bool,
-    sink: Sink<'_>,
+    (sink, window_max): (Sink<'_>, usize),
 ) -> Done {
     // A short set keeps the order of its members.
-    let mut entries = if first.is_short() {
-        let (mut members, mut listed) = (first.members(tx)?, Vec::new());
-        while let Some(member) = members.next(tx).await? {
-            listed.push(member);
-        }
-        Entries::Listed(listed.into_iter())
-    } else {
-        first.entries(tx, 0)?
-    };
-    while let mut window = entries.next_window(tx).await?
-        && !window.is_empty()
-    {
+    let mut members = if first.is_short() { first.members(tx)? } else { first.entries(tx, 0)?.into() };
+    let (mut window, mut keeps, mut has_more) = (Window::default(), Vec::new(), true);
+    while has_more {
+        has_more = members.refill(tx, &mut window, window_max).await?;
         for other in others {
-            other.fetch(tx, &window).await?;
-            for entry in std::mem::take(&mut window) {
-                if other.contains(tx, &entry.field).await? == in_all {
-                    window.push(entry);
-                }
-            }
+            let mut note = |_: &mut Tx, is_member| {
+                keeps.push(is_member == in_all);
+                Ok(())
+            };
+            other.look_up(tx, &window, &mut note).await?;
+            window.retain(keeps.drain(..));
         }
-        for entry in window {
-            if !sink(tx, &entry.field)? {
+        for (member, _) in window.iter() {
+            if !sink(tx, member)? {
                 return Ok(());
             }
         }
@@ -255,7 +236,7 @@ pub(super) async fn list(tx: &mut Tx, SCombine { operator, keys }: SCombine<'_>)
         reply_integers(tx, integers.take())?;
         tx.reply(Part::Bulk(member)).map(|()| true)
     };
-    Box::pin(combine(tx, operator, keys, &mut sink)).await?;
+    Box::pin(combine(tx, operator, keys, (&mut sink, usize::MAX))).await?;
     tx.set_count(header, count);
     reply_integers(tx, integers)
 }
@@ -266,7 +247,13 @@ pub(super) async fn count(tx: &mut Tx, SInterCard { keys, limit }: SInterCard<'_
         count += 1;
         Ok(count != limit)
     };
-    Box::pin(combine(tx, Operator::Intersection, keys, &mut sink)).await?;
+    // A logged command must count no work beyond its limit.
+    let window_max = match limit {
+        0 => usize::MAX,
+        _ if tx.context().is_logged && !tx.is_session() => 1,
+        _ => (limit as usize).max(16),
+    };
+    Box::pin(combine(tx, Operator::Intersection, keys, (&mut sink, window_max))).await?;
     tx.reply(count.cast_signed())
 }
 
@@ -275,7 +262,7 @@ pub(super) async fn store(tx: &mut Tx, SStore { operator, target, keys }: SStore
     let mut sink = |tx: &mut Tx, member: &[u8]| {
         if tx.may_spill() { set.add(tx, member) } else { pending.push(tx, member) }.map(|()| true)
     };
-    Box::pin(combine(tx, operator, keys, &mut sink)).await?;
+    Box::pin(combine(tx, operator, keys, (&mut sink, usize::MAX))).await?;
     let old = tx.find(target, Need::Head).await?;
     let existed = old.live()?.is_some();
     pending.add_to(tx, &mut set).await?;

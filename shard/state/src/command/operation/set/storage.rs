@@ -11,8 +11,9 @@
 
 use super::integers::Integers;
 use crate::command::execute::number::parse_int;
+use crate::command::operation::Sequence;
 use crate::command::operation::dictionary::{
-    Entries, Entry, Head, Inline, Large, Name, inconsistent, index_name, is_long, resolve,
+    Entries, Head, Inline, Large, Name, Window, inconsistent, index_name, is_long, resolve,
 };
 use crate::command::tx::{Done, Elements, Scan, Tx};
 use crate::encoding::part::Part;
@@ -137,9 +138,29 @@ impl<'k> Set<'k> {
         }
     }
 
-    /// Lets a session fetch the rows of members that it is going to look up.
-    pub async fn fetch(&self, tx: &mut Tx, members: &[Entry]) -> Done {
-        if let Body::Large(large) = &self.body { large.fetch(tx, members).await } else { Ok(()) }
+    /// Tells `each` for each field of a window whether it is a member.
+    pub async fn look_up(
+        &self,
+        tx: &mut Tx,
+        window: &Window,
+        each: &mut dyn FnMut(&mut Tx, bool) -> Done,
+    ) -> Done {
+        if let Body::Large(large) = &self.body {
+            return large.look_up(tx, window, &mut |tx, found| each(tx, found.is_some())).await;
+        }
+        for (member, _) in window.iter() {
+            let is_member = self.contains(tx, member).await?;
+            each(tx, is_member)?;
+        }
+        Ok(())
+    }
+
+    /// Prefetches members that the command is going to change.
+    #[inline]
+    pub fn prefetch<'m>(&self, tx: &Tx, members: Sequence<'m, &'m [u8]>) {
+        if let Body::Large(large) = &self.body {
+            large.prefetch(tx, members.count(), members.iter());
+        }
     }
 
     pub async fn contains(&self, tx: &mut Tx, member: &[u8]) -> Done<bool> {
@@ -302,10 +323,29 @@ impl Members<'_> {
     }
 
     /// Appends all remaining members to the reply.
-    pub(super) async fn reply(self, tx: &mut Tx) -> Done {
-        let (elements, mut scan) = match self.0 {
-            Source::Entries(mut entries) => {
-                return entries.for_each(tx, |tx, member, _| tx.reply(Part::Bulk(member))).await;
+    pub(super) async fn reply(mut self, tx: &mut Tx) -> Done {
+        self.visit(tx, |tx, member| tx.reply(Part::Bulk(member)).map(|()| true)).await
+    }
+
+    /// Like [`Entries::refill`].
+    pub(super) async fn refill(&mut self, tx: &mut Tx, window: &mut Window, count_max: usize) -> Done<bool> {
+        if let Source::Entries(entries) = &mut self.0 {
+            return entries.refill(tx, window, count_max).await;
+        }
+        window.clear();
+        self.visit(tx, |_, member| {
+            window.push(None, member, b"");
+            Ok(!window.is_full() && window.len() < count_max)
+        })
+        .await?;
+        Ok(window.is_full() || window.len() == count_max)
+    }
+
+    /// Lends the next members to `each`, until that returns false. It must not read or write rows.
+    async fn visit(&mut self, tx: &mut Tx, mut each: impl FnMut(&mut Tx, &[u8]) -> Done<bool>) -> Done {
+        let (elements, scan) = match &mut self.0 {
+            Source::Entries(entries) => {
+                return entries.visit_resolved(tx, |tx, entry| each(tx, entry.name)).await;
             }
             Source::Index(elements, scan) => (elements, scan),
         };
@@ -313,12 +353,14 @@ impl Members<'_> {
             let mut long = None;
             let mut lend = |tx: &mut Tx, _: &[u8], name: &[u8]| {
                 long = is_long(name).then(|| name.to_vec());
-                if long.is_some() { Ok(false) } else { tx.reply(Part::Bulk(name)).map(|()| true) }
+                if long.is_some() { Ok(false) } else { each(tx, name) }
             };
             Box::pin(scan.visit(tx, &mut lend)).await?;
             let Some(name) = long else { return Ok(()) };
             let member = resolve(tx, elements, name).await?;
-            tx.reply(Part::Bulk(&member))?;
+            if !each(tx, &member)? {
+                return Ok(());
+            }
         }
     }
 

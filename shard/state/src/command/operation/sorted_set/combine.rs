@@ -52,6 +52,16 @@ impl Combination {
         Self::Difference,
     ];
 
+    /// The total of a member in an intersection or a difference, after an input in which it has this weighted score.
+    /// `None` if it drops out.
+    fn with(self, total: f64, score: Option<f64>) -> Option<f64> {
+        match (self, score) {
+            (Self::Intersection(aggregate), Some(score)) => Some(aggregate.apply(total, score)),
+            (Self::Difference, None) => Some(total),
+            _ => None,
+        }
+    }
+
     fn code(self) -> u8 {
         Self::ALL.iter().position(|&other| other == self).expect("all are listed") as u8
     }
@@ -175,13 +185,9 @@ async fn filter(
     member: &[u8],
 ) -> Done<Option<f64>> {
     for (other, weight) in others {
-        match (combination, other.score(tx, member).await?) {
-            (Combination::Intersection(aggregate), Some(score)) => {
-                total = aggregate.apply(total, score * weight)
-            }
-            (Combination::Difference, None) => {}
-            _ => return Ok(None),
-        }
+        let score = other.score(tx, member).await?.map(|score| score * weight);
+        let Some(next) = combination.with(total, score) else { return Ok(None) };
+        total = next;
     }
     Ok(Some(total))
 }
@@ -196,7 +202,8 @@ async fn filter_all(
     if inputs.is_empty() {
         return Ok(());
     }
-    if tx.is_session() {
+    // A logged command reads by rank, because its work must be the same in every release.
+    if tx.is_session() || !tx.context().is_logged {
         return Box::pin(windows::filter_windows(tx, &inputs, combination, each)).await;
     }
     let (first, weight) = inputs.remove(0);

@@ -31,6 +31,7 @@ use super::counts::Counts;
 use super::page::{Page, is_less, items_of, put_varint, take_varint};
 use super::score::SCORE_BYTES;
 use crate::command::operation::dictionary::{Name, PREFIX_BYTES, inconsistent};
+use crate::command::operation::varint::take_item;
 use crate::command::tx::{Done, Elements, Tx};
 
 pub(super) const PAGE_ROW: u8 = 1;
@@ -93,11 +94,23 @@ fn is_in_run(key: &[u8]) -> bool {
 /// The position and the id of the child to which a key belongs, in the page of a branch.
 #[inline]
 pub(super) fn child_for(branch: &[u8], key: &[u8]) -> Option<(usize, Id)> {
-    let mut children = items_of(branch).map_while(<[u8]>::split_first_chunk).enumerate();
-    let first = children.next()?;
-    let (position, (id, _)) =
-        children.take_while(|(_, (_, separator))| !is_less(key, separator)).last().unwrap_or(first);
-    Some((position, *id))
+    let mut rest = branch;
+    let (mut position, mut id) = (0, take_item(&mut rest)?.first_chunk()?);
+    let score = key.first_chunk().map_or(0, |&score| u64::from_be_bytes(score));
+    loop {
+        // The bytes after a short separator only make it seem greater. So most children need one comparison.
+        while let Some(&[len @ 7..0x80, _, _, _, _, _, _, ref front @ ..]) =
+            rest.first_chunk::<{ 1 + ID_BYTES + SCORE_BYTES }>()
+            && u64::from_be_bytes(*front) < score
+            && let Some((item, later)) = rest[1..].split_at_checked(len.into())
+        {
+            (position, id, rest) = (position + 1, item.first_chunk()?, later);
+        }
+        match take_item(&mut rest).and_then(<[u8]>::split_first_chunk) {
+            Some((next, separator)) if !is_less(key, separator) => (position, id) = (position + 1, next),
+            _ => return Some((position, *id)),
+        }
+    }
 }
 
 /// The root's id, the number of ids, the height and the root's counts.

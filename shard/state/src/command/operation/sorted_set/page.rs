@@ -1,13 +1,7 @@
 //! A page: a list of byte strings in one row. Each item is its length (LEB128), then its bytes.
 
-use crate::operation::varint::{copy_with_room, insert_item};
+use crate::operation::varint::{copy_with_room, insert_item, take_item};
 pub(super) use crate::operation::varint::{put_varint, take_varint};
-
-#[inline(always)]
-fn take_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = usize::try_from(take_varint(bytes)?).ok()?;
-    bytes.split_off(..len)
-}
 
 /// Compares sort keys or their prefixes. The scores mostly decide.
 #[inline(always)]

@@ -12,7 +12,7 @@ use crate::command::tx::{Done, Tx};
 use crate::encoding::part::Part;
 
 /// Bytes of the score at the start of a sort key.
-pub(super) const SCORE_BYTES: usize = 8;
+pub(crate) const SCORE_BYTES: usize = 8;
 const SIGN: u64 = 1 << 63;
 /// Redis 7.0 prints this many significant digits.
 const DIGITS: i32 = 17;

@@ -13,7 +13,7 @@ use super::index::Index;
 use super::page::Page;
 use super::score::{SCORE_BYTES, sort_key, split_sort_key};
 use crate::command::operation::dictionary::{
-    self, Entries, Entry, Head, Name, PREFIX_BYTES, inconsistent, is_long, resolve,
+    self, Entries, Head, Name, PREFIX_BYTES, Window, inconsistent, is_long, resolve,
 };
 use crate::command::tx::{Class, Done, Need, Sorter, Stop, Tx};
 use crate::{Key, KeyType, ReplyError};
@@ -24,6 +24,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 const REBUILD_REMOVED_MIN: u64 = 256;
 /// A job removes members in place only if it expects their tombstones to fit in this many bytes.
 const REMOVED_BYTES_MAX: u64 = 32 << 20;
+
+/// Takes the score of a member, or `None` if it is absent. It must not read or write rows.
+pub(crate) type Scores<'a> = &'a mut dyn FnMut(&mut Tx, Option<f64>) -> Done;
 
 /// A sorted set that a command has opened. A key that does not exist is an empty set.
 ///
@@ -123,16 +126,51 @@ impl<'k> SortedSet<'k> {
         }
     }
 
-    /// Lets a session fetch the rows of members that it is going to look up.
-    pub async fn fetch(&self, tx: &mut Tx, members: &[Entry]) -> Done {
-        if let Body::Large(large) = &self.body { large.members.fetch(tx, members).await } else { Ok(()) }
+    /// Passes the score of each field of a window to `each`.
+    pub async fn look_up(&self, tx: &mut Tx, window: &Window, each: Scores<'_>) -> Done {
+        if let Body::Large(large) = &self.body {
+            let mut each = |tx: &mut Tx, found: Option<(_, &[u8])>| {
+                each(tx, found.map(|(_, value)| score_of(value)).transpose()?)
+            };
+            return large.members.look_up(tx, window, &mut each).await;
+        }
+        for (member, _) in window.iter() {
+            let score = self.score(tx, member).await?;
+            each(tx, score)?;
+        }
+        Ok(())
+    }
+
+    /// The same for any number of members.
+    pub async fn scores<'m>(
+        &self,
+        tx: &mut Tx,
+        mut members: impl Iterator<Item = &'m [u8]>,
+        each: Scores<'_>,
+    ) -> Done {
+        let mut window = Window::default();
+        while window.refill(&mut members) {
+            Box::pin(self.look_up(tx, &window, each)).await?;
+        }
+        Ok(())
+    }
+
+    /// Prefetches `count` members that the command is going to change.
+    #[inline]
+    pub fn prefetch<'m>(&self, tx: &Tx, count: u32, members: impl Iterator<Item = &'m [u8]>) {
+        if let Body::Large(large) = &self.body {
+            large.members.prefetch(tx, count, members);
+        }
     }
 
     pub async fn score(&self, tx: &mut Tx, member: &[u8]) -> Done<Option<f64>> {
         match &self.body {
             Body::Inline(page) => {
                 tx.pace().await?;
-                page.items().find(|key| &key[SCORE_BYTES..] == member).map(score_of).transpose()
+                page.items()
+                    .find(|key| key.len() == SCORE_BYTES + member.len() && key.ends_with(member))
+                    .map(score_of)
+                    .transpose()
             }
             Body::Large(large) => {
                 tx.pace_member(member).await?;
@@ -338,10 +376,7 @@ impl<'k> SortedSet<'k> {
     /// The members from `position` on, with their encoded scores. A small set yields all of them.
     pub(super) fn entries(&self, tx: &Tx, position: u64) -> Done<Entries<'_>> {
         match &self.body {
-            Body::Inline(page) => {
-                let pair = |key: &[u8]| (key[SCORE_BYTES..].to_vec(), key[..SCORE_BYTES].to_vec());
-                Ok(Entries::Pairs(page.items().map(pair).collect::<Vec<_>>().into_iter()))
-            }
+            Body::Inline(page) => Ok(Entries::Scored(page.bytes())),
             Body::Large(large) => large.members.entries(tx, position, 0),
         }
     }

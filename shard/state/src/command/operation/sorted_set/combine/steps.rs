@@ -34,7 +34,7 @@ async fn unite(
             tx.pace().await?;
             let name =
                 [&(entry.field.len() as u32).to_be_bytes(), &entry.field[..], &number.to_be_bytes()].concat();
-            scores.push(tx, name, weighted_score(input, &entry)?.to_le_bytes().to_vec()).await?;
+            scores.push(tx, name, weighted_score(input, &entry.value)?.to_le_bytes().to_vec()).await?;
         }
     }
     let (mut scores, mut current) = (scores.finish(tx, false)?, None::<(f64, Vec<u8>)>);
