@@ -15,6 +15,7 @@ mod generate;
 mod hashes;
 mod hyperloglogs;
 mod interruption;
+mod large_documents;
 mod lists;
 mod long_members;
 mod long_strings;

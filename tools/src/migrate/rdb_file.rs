@@ -183,7 +183,7 @@ impl<'a> Reader<'a> {
                 self.skip_module().map(|name| match module::decode(&self.file[start..self.offset()]) {
                     Some(module::Value::Json(text)) => {
                         pinion_state::operation::json::canonical(&text).is_err().then(|| {
-                            "JSON document that is invalid, above 4 MiB or deeper than 128 levels".to_owned()
+                            "JSON document that is invalid, above 64 MiB or deeper than 128 levels".to_owned()
                         })
                     }
                     Some(module::Value::Bloom(_)) => None,

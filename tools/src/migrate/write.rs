@@ -3,7 +3,7 @@
 use pinion_protocol::resp::reply::Value;
 use pinion_state::KeyType;
 use pinion_state::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use pinion_state::operation::bloom;
+use pinion_state::operation::{bloom, json};
 use pinion_state::rdb::{Item, StreamId, kind, module};
 
 use super::connection::{Connection, RETRIES, back_off, elements, error_code, is_temporary};
@@ -105,7 +105,8 @@ fn store_in_parts(server: &mut Connection, key: &Key, value: &Stored<'_>) -> Res
         parts.add(&[b"SET"], &[first])?;
         rest.chunks(RESTORE_BYTES_MAX).try_for_each(|part| parts.add(&[b"APPEND"], &[part]))?;
     } else if let Some(module::Value::Json(text)) = value.module() {
-        parts.add(&[b"JSON.SET"], &[b"$", &text])?;
+        let text = json::canonical(&text).map_err(|_| "the JSON document is invalid or too large")?;
+        parts.add_json(b"JSON.SET", [b"$"; 2], &text)?;
     } else if let Some(module::Value::Bloom([header, pages])) = value.module() {
         parts.add(&[b"BF.LOADCHUNK"], &[b"1", &header])?;
         pages
@@ -180,6 +181,28 @@ impl Parts<'_> {
         }
     }
 
+    /// Adds a JSON value with a command on the first path, which puts it at the second. A container that
+    /// exceeds an argument starts empty.
+    fn add_json(&mut self, name: &[u8], [path, place]: [&[u8]; 2], text: &[u8]) -> Result<(), String> {
+        let whole: &[u8] = match text {
+            [b'[', ..] if text.len() > VALUE_BYTES_MAX => b"[]",
+            [b'{', ..] if text.len() > VALUE_BYTES_MAX => b"{}",
+            _ => return self.add(&[name], &[path, text]),
+        };
+        self.add(&[name], &[path, whole])?;
+        json::children(text).enumerate().try_for_each(|(index, (member, value))| {
+            if member.is_empty() {
+                self.add_json(
+                    b"JSON.ARRAPPEND",
+                    [place, &[place, format!("[{index}]").as_bytes()].concat()],
+                    value,
+                )
+            } else {
+                self.add_json(b"JSON.SET", [&[place, b"[", member, b"]"].concat(); 2], value)
+            }
+        })
+    }
+
     /// Adds the command `name KEY arguments`, or extends the previous command if that is possible.
     fn add(&mut self, name: &[&[u8]], arguments: &[&[u8]]) -> Result<(), String> {
         if let Some(long) = arguments.iter().find(|argument| argument.len() > VALUE_BYTES_MAX) {
@@ -188,6 +211,9 @@ impl Parts<'_> {
         let is_variadic = matches!(name[0], b"RPUSH" | b"SADD" | b"ZADD" | b"HSET");
         match self.commands.last_mut() {
             Some(last) if is_variadic && last[0] == name[0] => last.extend(command(arguments)),
+            Some(last) if name[0] == b"JSON.ARRAPPEND" && last[0] == name[0] && last[2] == arguments[0] => {
+                last.extend(command(&arguments[1..]));
+            }
             _ => self.commands.push(command(&[name, &[&self.key.name[..]][..], arguments].concat())),
         }
         self.bytes += arguments.iter().map(|argument| argument.len()).sum::<usize>();

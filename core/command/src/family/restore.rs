@@ -110,6 +110,11 @@ fn restore_module(
         match module::decode(value).ok_or(CommandError::Payload(dump::Unsupported::Type(module::KIND)))? {
             module::Value::Bloom([header, pages]) => (header, Some(pages)),
             module::Value::Json(text) => match pinion_state::operation::json::canonical(&text) {
+                Ok(text) if text.len() > pinion_state::limits::VALUE_BYTES_MAX => {
+                    return Err(CommandError::Text(
+                        "TOOLONG RESTORE takes a JSON document of up to 16 MiB: use pinionctl import",
+                    ));
+                }
                 Ok(text) => (text.into(), None),
                 Err(json::Invalid::TooLarge) => return Err(super::JSON_TOO_LARGE),
                 Err(_) => return Err(refused(Unreadable::Malformed)),

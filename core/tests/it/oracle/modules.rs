@@ -9,7 +9,7 @@ use super::restore::{ask, seal, text, words};
 use super::simulated::Simulated;
 use super::wire::{Peer, Value};
 
-fn node() -> Simulated {
+pub(super) fn node() -> Simulated {
     let mut options = crate::turn::roomy(2, 4, seeds::seed(1));
     options.world.wall_ms = 1_700_000_000_000;
     Simulated::start(&options)
@@ -34,19 +34,18 @@ fn documents_beyond_a_limit_are_refused_and_change_nothing() {
     let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
     let string = |bytes: usize| format!("\"{}\"", "x".repeat(bytes - 2));
     assert_eq!(ask(node, &format!("json.set deep $ {}", nested(128))), "OK");
-    assert_eq!(ask(node, &format!("json.set long $ {}", string(4 << 20))), "OK");
+    assert_eq!(ask(node, &format!("json.set long $ {}", string((16 << 20) - 100))), "OK");
     for command in [
         format!("json.set new $ {}", nested(129)),
         format!("json.set new $ {}", nested(100_000)),
-        format!("json.set new $ {}", string((4 << 20) + 1)),
         format!("json.arrappend deep $ {}", nested(128)),
-        "json.strappend long $ \"x\"".to_owned(),
+        format!("json.strappend long $ {}", string(200)),
     ] {
         let reply = ask(node, &command);
-        assert!(reply.starts_with("TOOLONG a JSON document may have 4 MiB"), "{command:.30}: {reply}");
+        assert!(reply.starts_with("TOOLONG a JSON document may have 64 MiB"), "{command:.30}: {reply}");
     }
     let unchanged = ["exists new", "json.arrlen deep", "json.strlen long"].map(|read| ask(node, read));
-    assert_eq!(unchanged, ["0", "1", "4194302"]);
+    assert_eq!(unchanged, ["0", "1", "16777114"]);
     // The matches of this path multiply with each segment.
     let reply = ask(node, &format!("json.get deep ${}", "..[0:]".repeat(20)));
     assert!(reply.starts_with("TOOLONG"), "{reply:.100}");

@@ -112,6 +112,22 @@ fn documents_and_filters_are_exported_and_imported() {
 }
 
 #[test]
+fn a_document_above_the_limit_of_an_argument_is_exported_and_imported() {
+    let Some(servers) = Servers::start("large-document") else { return };
+    let mut new = connect(&servers.new);
+    ok(&mut new, r#"JSON.SET doc $ {"a\"'":[null,{"b":[]}],"z":1.5}"#);
+    let item = format!(r#" {{"text":"{}"}}"#, "x".repeat(100_000));
+    (0..9).for_each(|_| _ = ok(&mut new, &format!("JSON.ARRAPPEND doc $..b{}", item.repeat(20))));
+    let before = ok(&mut new, "JSON.GET doc");
+    servers.ctl("export large.rdb --address NEW", true);
+    ok(&mut new, "FLUSHALL");
+    servers.ctl("import large.rdb --address NEW", true);
+    assert!(
+        ok(&mut new, "JSON.GET doc") == before && before.text().is_some_and(|text| text.len() > 17 << 20)
+    );
+}
+
+#[test]
 fn a_stream_that_would_crash_a_current_redis_is_exported_only_on_request() {
     let Some(servers) = Servers::start("disputed") else { return };
     let mut new = connect(&servers.new);

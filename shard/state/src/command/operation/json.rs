@@ -1,6 +1,6 @@
 //! The `JSON.*` commands. `docs/internals/data-types.md` explains the design.
 //!
-//! A document is stored in its metadata row as [canonical text](canonical). A command scans that text, and
+//! A document is [canonical text](canonical), in its metadata row or in [pages]. A command scans that text, and
 //! changes it by replacing ranges of bytes. The client's core parses values and paths, so applying a logged
 //! command involves no library.
 //!
@@ -8,16 +8,20 @@
 
 pub mod canonical;
 mod edit;
+mod gap;
 mod matches;
+mod pages;
 mod path;
 mod read;
 mod text;
 mod write;
 
+use std::borrow::Cow;
 use std::cell::Cell;
 
 use bytes::Bytes;
 pub use canonical::{Invalid, canonical, canonical_argument, put_string};
+use pages::{Pages, Reach};
 pub use path::{Format, Path, code};
 use text::{Document, Type};
 
@@ -27,9 +31,9 @@ use crate::encoding::row::Row;
 use crate::members::Level;
 use crate::{Key, KeyType, ReplyError};
 
-/// The length of a document's canonical text. These limits belong to exec level 2.
-pub const DOCUMENT_BYTES_MAX: usize = 4 << 20;
-/// The nesting of arrays and objects.
+/// The length of a document's canonical text at the newest exec level.
+pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+/// The nesting of arrays and objects. These limits belong to exec level 2.
 pub const DEPTH_MAX: usize = 128;
 /// The bytes that a command may scan in one document. It scans without yielding.
 const SCANNED_BYTES_MAX: usize = 128 << 20;
@@ -122,16 +126,19 @@ fn follows_redis(tx: &Tx) -> bool {
 
 /// A document that a command has read.
 struct Stored {
+    /// It has gaps for the pages that the command does not need.
     text: Bytes,
+    pages: Option<Pages>,
     expiry_ms: Option<u64>,
     scanned_bytes: Cell<usize>,
     follows_redis: bool,
 }
 
 impl Stored {
-    /// Returns `None` if the key does not exist. Fails with WRONGTYPE if it holds another type.
-    async fn open(tx: &mut Tx, key: Key<'_>) -> Done<Option<Self>> {
-        let found = tx.find(key, Need::Prefix(DOCUMENT_BYTES_MAX)).await?;
+    /// Reads what a command needs for its paths. Returns `None` if the key does not exist. Fails with WRONGTYPE if it
+    /// holds another type.
+    async fn open(tx: &mut Tx, key: Key<'_>, paths: &[Path<'_>], reach: Reach) -> Done<Option<Self>> {
+        let found = tx.find(key, Need::Value).await?;
         let row = found.live()?;
         tx.count_lookup(row.is_some());
         let Some(row) = row else { return Ok(None) };
@@ -139,16 +146,30 @@ impl Stored {
             return Err(ReplyError::WrongType.into());
         }
         tx.pace_bytes(row.value.len()).await?;
-        Ok(Some(Self {
-            text: found.share(row.value),
-            expiry_ms: row.expiry_ms,
-            scanned_bytes: Cell::new(0),
-            follows_redis: follows_redis(tx),
-        }))
+        let (text, pages) = match Pages::open(tx, key, &row)? {
+            None => (found.share(row.value), None),
+            Some((mut pages, root)) => {
+                // A transaction can write pages to a group before feature level 3 arrives there.
+                let (mut text, reach) =
+                    (root.to_vec(), if follows_redis(tx) { reach } else { Reach::Document });
+                for &path in paths {
+                    Box::pin(pages.fill(tx, &mut text, path, reach)).await?;
+                    tx.pace_bytes(text.len()).await?;
+                }
+                (text.into(), Some(pages))
+            }
+        };
+        let (expiry_ms, follows_redis) = (row.expiry_ms, follows_redis(tx));
+        Ok(Some(Self { text, pages, expiry_ms, scanned_bytes: Cell::new(0), follows_redis }))
     }
 
-    async fn require(tx: &mut Tx, key: Key<'_>) -> Done<Self> {
-        Self::open(tx, key).await?.ok_or_else(|| Stop::failure(NO_KEY))
+    async fn require(tx: &mut Tx, key: Key<'_>, path: Path<'_>, reach: Reach) -> Done<Self> {
+        Self::open(tx, key, &[path], reach).await?.ok_or_else(|| Stop::failure(NO_KEY))
+    }
+
+    /// Replaces its text, unless the document then exceeds a limit.
+    async fn replace(&self, tx: &mut Tx, key: Key<'_>, text: &[u8]) -> Done {
+        write(tx, (key, self.expiry_ms), self.pages.as_ref().map(|pages| (pages, &self.text[..])), text).await
     }
 
     fn document(&self) -> Document<'_> {
@@ -164,12 +185,25 @@ impl Stored {
 
 /// Writes a document, unless it exceeds a limit.
 pub(super) async fn store(tx: &mut Tx, key: Key<'_>, expiry_ms: Option<u64>, text: &[u8]) -> Done {
+    write(tx, (key, expiry_ms), None, text).await
+}
+
+async fn write(tx: &mut Tx, head: (Key<'_>, Option<u64>), old: Option<(&Pages, &[u8])>, text: &[u8]) -> Done {
     tx.reserve(text.len())?;
     tx.pace_bytes(text.len()).await?;
-    if text.len() > DOCUMENT_BYTES_MAX || text::depth(text) > DEPTH_MAX {
-        return Err(TOO_LARGE);
-    }
-    tx.put(key, &Row { kind: KeyType::Json, expiry_ms, generation: None, value: text })
+    Pages::store(tx, head, old, text).await
+}
+
+/// The name, in its quotes, and the value of each member of an object in canonical text. In an array, the names are empty.
+pub fn children(container: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    text::items(container).map(|item| (item.name(container), &container[item.value..item.end]))
+}
+
+/// The whole text of the document in a row.
+pub(crate) async fn whole_text<'r>(tx: &mut Tx, key: Key<'_>, row: &Row<'r>) -> Done<Cow<'r, [u8]>> {
+    let Some((mut pages, root)) = Pages::open(tx, key, row)? else { return Ok(row.value.into()) };
+    let mut text = root.to_vec();
+    Box::pin(pages.fill(tx, &mut text, Path::ROOT, Reach::Document)).await.map(|()| text.into())
 }
 
 /// The error of a legacy path that selects nothing.

@@ -9,9 +9,6 @@ use std::ops::Range;
 use super::text::{float_text, string_end, wide_integer};
 use super::{DEPTH_MAX, DOCUMENT_BYTES_MAX};
 
-/// Indented text may be this many times as long as a document.
-const PADDING_MAX: usize = 4;
-
 /// Why a text is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Invalid<'a> {
@@ -34,9 +31,6 @@ pub fn canonical_argument(input: &[u8]) -> Result<Vec<u8>, Invalid<'_>> {
 }
 
 fn convert(input: &[u8], rounds_numbers: bool) -> Result<Vec<u8>, Invalid<'_>> {
-    if input.len() > PADDING_MAX * DOCUMENT_BYTES_MAX {
-        return Err(Invalid::TooLarge);
-    }
     let input = input.strip_prefix(b"\xef\xbb\xbf").unwrap_or(input);
     let text = std::str::from_utf8(input).map_err(|_| Invalid::Encoding)?;
     serde_json::from_str::<serde::de::IgnoredAny>(text).map_err(|error| {
@@ -169,7 +163,6 @@ mod tests {
             ("[1e999]", Invalid::Syntax(b"1e999]")),
             (r#""\ud800""#, Invalid::Syntax(br#""\ud800""#)),
             (&nested(DEPTH_MAX + 1), Invalid::TooLarge),
-            (&format!("\"{}\"", "x".repeat(DOCUMENT_BYTES_MAX)), Invalid::TooLarge),
         ] {
             assert_eq!(canonical(given.as_bytes()), Err(cause), "{given:.20}");
         }

@@ -4,19 +4,25 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::TOO_LARGE;
 use super::text::{Document, Node, Type, Value, descend};
-use super::{DOCUMENT_BYTES_MAX, TOO_LARGE};
 use crate::command::tx::Done;
+use crate::limits::ExecLimits;
 
 /// The changes of one command. A change inside a range that another one replaces has no effect.
-#[derive(Default)]
 pub(super) struct Edits {
     /// A range of the document, and the range of `added` that takes its place.
     changes: Vec<(Range<usize>, Range<usize>)>,
     added: Vec<u8>,
+    added_bytes_max: usize,
 }
 
 impl Edits {
+    pub fn of(document: Document<'_>) -> Self {
+        let added_bytes_max = ExecLimits::at(if document.follows_redis { 3 } else { 2 }).document_bytes_max;
+        Self { changes: Vec::new(), added: Vec::new(), added_bytes_max }
+    }
+
     pub const fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
@@ -26,7 +32,7 @@ impl Edits {
         let from = self.added.len();
         parts.iter().for_each(|part| self.added.extend_from_slice(part));
         self.changes.push((range, from..self.added.len()));
-        if self.added.len() > DOCUMENT_BYTES_MAX { Err(TOO_LARGE) } else { Ok(()) }
+        if self.added.len() > self.added_bytes_max { Err(TOO_LARGE) } else { Ok(()) }
     }
 
     pub fn replace(&mut self, node: Node, value: &[u8]) -> Done {

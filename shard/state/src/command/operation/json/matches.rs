@@ -99,7 +99,7 @@ pub(super) fn change_inner_first<T>(
     results: &mut [Option<T>],
     depth: usize,
 ) -> Done<Edits> {
-    let mut edits = Edits::default();
+    let mut edits = Edits::of(document);
     for (node, nest) in nests(matches) {
         document.charge(node.end() - node.start())?;
         if let [only] = nest {
@@ -111,7 +111,7 @@ pub(super) fn change_inner_first<T>(
         let mut text = inner.apply_within(document.text, node.start()..node.end()).0;
         for found in own {
             document.charge(text.len())?;
-            let ((value, root), mut step) = (document.beside(&text), Edits::default());
+            let ((value, root), mut step) = (document.beside(&text), Edits::of(document));
             results[found.index] = Some(change(value, root, &mut step)?);
             text = step.apply(&text).0;
         }
@@ -149,7 +149,7 @@ pub(super) fn change_outer_first(
     if inner.is_empty() {
         return Ok(text);
     }
-    let (mut wanted, mut edits) = (BTreeMap::new(), Edits::default());
+    let (mut wanted, mut edits) = (BTreeMap::new(), Edits::of(new.0));
     for child in children(old, inner)?.into_iter().filter(|child| !child.matches.is_empty()) {
         wanted.insert(child.label(old.0), ((old.0, child.node), child.matches));
     }

@@ -99,6 +99,8 @@ impl<'a> Argument<'a> for Path<'a> {
 }
 
 impl<'a> Path<'a> {
+    pub(super) const ROOT: Self = Self { text: b"$", is_legacy: false, code: &[code::END] };
+
     pub(super) fn is_root(self) -> bool {
         self.code == [code::END]
     }
@@ -114,6 +116,13 @@ impl<'a> Path<'a> {
 }
 
 pub(super) struct Query<'a>(Vec<Segment<'a>>);
+
+/// A segment that selects at most one child.
+#[derive(Clone, Copy)]
+pub(super) enum Step<'a> {
+    Name(&'a [u8]),
+    Index(i64),
+}
 
 struct Segment<'a> {
     descends: bool,
@@ -172,9 +181,23 @@ impl<'a> Query<'a> {
 
     /// Whether it consists of single names and indexes, and so names one place.
     pub fn is_singular(&self) -> bool {
-        self.0.iter().all(|segment| {
-            !segment.descends && matches!(segment.selectors[..], [Selector::Name(_) | Selector::Index(_)])
+        self.steps().all(|step| step.is_some())
+    }
+
+    /// Each segment, if it is a single name or index.
+    pub fn steps(&self) -> impl Iterator<Item = Option<Step<'a>>> {
+        self.0.iter().map(|segment| match segment.selectors[..] {
+            _ if segment.descends => None,
+            [Selector::Name(name)] => Some(Step::Name(name)),
+            [Selector::Index(index)] => Some(Step::Index(index)),
+            _ => None,
         })
+    }
+
+    /// Whether a filter refers to the root of the document.
+    pub fn uses_root(&self) -> bool {
+        let mut selectors = self.0.iter().flat_map(|segment| &segment.selectors);
+        selectors.any(|selector| matches!(selector, Selector::Filter(test) if test.uses_root()))
     }
 
     /// If it ends with one member name, splits that off. The rest selects the objects that may have the member.
@@ -226,8 +249,14 @@ impl Selector<'_> {
                 let index = if index < 0 { index + document.len(node)? as i64 } else { index };
                 // In RedisJSON, an index before the start selects the first element.
                 let index = if document.follows_redis { index.max(0) } else { index };
-                for (child, at) in document.children(node).zip(0..=index) {
-                    out.extend((at == index).then_some(child?));
+                let mut at = 0;
+                for child in document.children(node) {
+                    if at > index {
+                        break;
+                    }
+                    let child = child?;
+                    out.extend((at == index).then_some(child));
+                    at += document.count(child) as i64;
                 }
             }
             Self::Slice { start, end, step } => {
@@ -262,6 +291,20 @@ impl<'a> Test<'a> {
             }
             _ => return Err(Malformed),
         })
+    }
+
+    fn uses_root(&self) -> bool {
+        let uses_root = |operand: &Operand<'_>| match operand {
+            Operand::Literal(_) => false,
+            Operand::Relative(query) => query.uses_root(),
+            Operand::Absolute(_) => true,
+        };
+        match self {
+            Self::Or(both) | Self::And(both) => both.iter().any(Self::uses_root),
+            Self::Not(test) => test.uses_root(),
+            Self::Exists(operand) => uses_root(operand),
+            Self::Compare(_, operands) => operands.iter().any(uses_root),
+        }
     }
 
     fn holds(&self, document: Document<'_>, current: Node) -> Done<bool> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::text::{Document, Node, Number, Type, descend, equals, string_end, unescape, wide_integer};
 use super::{
-    Fact, Format, JsonArrIndex, JsonDescribe, JsonGet, JsonMGet, NO_KEY, NO_PATH, Path, Run, Stored,
+    Fact, Format, JsonArrIndex, JsonDescribe, JsonGet, JsonMGet, NO_KEY, NO_PATH, Path, Reach, Run, Stored,
     follows_redis, no_match, no_match_of, put_string,
 };
 use crate::ReplyError;
@@ -133,7 +133,9 @@ impl Run for JsonGet<'_> {
         if format.is_some() {
             tx.reply(Part::Array(1))?;
         }
-        let Some(stored) = Stored::open(tx, self.key).await? else { return tx.reply(Part::Nil) };
+        let Some(stored) = Stored::open(tx, self.key, &paths, Reach::Value).await? else {
+            return tx.reply(Part::Nil);
+        };
         match format {
             None | Some(Format::String) => self.reply_text(tx, &stored, &paths).await,
             Some(format) => self.reply_expanded(tx, &stored, &paths, format).await,
@@ -145,7 +147,7 @@ impl Run for JsonMGet<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
         tx.reply(Part::Array(self.keys.count()))?;
         for key in self.keys.iter() {
-            let stored = match Stored::open(tx, key).await {
+            let stored = match Stored::open(tx, key, &[self.path], Reach::Value).await {
                 Err(Stop::Error(ReplyError::WrongType)) => None,
                 stored => stored?,
             };
@@ -269,7 +271,12 @@ impl Fact {
 impl Run for JsonDescribe<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
         let Self { key, path, fact } = self;
-        let Some(stored) = Stored::open(tx, key).await? else {
+        let reach = if matches!(fact, Fact::Keys | Fact::Resp | Fact::Memory) {
+            Reach::Value
+        } else {
+            Reach::Surface
+        };
+        let Some(stored) = Stored::open(tx, key, &[path], reach).await? else {
             return match fact {
                 Fact::Memory => tx.reply(if path.is_legacy { Part::Int(0) } else { Part::Array(0) }),
                 _ if path.is_legacy || fact.wanted().is_none() => tx.reply(Part::Nil),
@@ -302,7 +309,9 @@ impl Run for JsonDescribe<'_> {
 impl Run for JsonArrIndex<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
         let missing = if follows_redis(tx) { NO_PATH } else { NO_KEY };
-        let stored = Stored::open(tx, self.key).await?.ok_or_else(|| Stop::failure(missing))?;
+        let stored = Stored::open(tx, self.key, &[self.path], Reach::Value)
+            .await?
+            .ok_or_else(|| Stop::failure(missing))?;
         let document = stored.document();
         let search = |tx: &mut Tx, node| {
             let elements = document.all_children(node)?;

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use super::gap::{Gap, is_gap};
 use super::{DEPTH_MAX, SCANNED_BYTES_MAX};
 use crate::ReplyError;
 use crate::command::tx::{Done, Stop};
@@ -116,16 +117,25 @@ impl<'a> Document<'a> {
 
     /// The elements of an array, or the members of an object. Any other value has none.
     pub fn children(self, node: Node) -> impl Iterator<Item = Done<Node>> {
-        let (kind, mut at) = (self.type_of(node), node.start() + 1);
-        let text = &self.text[..if matches!(kind, Type::Array | Type::Object) { node.end() - 1 } else { 0 }];
-        std::iter::from_fn(move || {
-            let item = Some(at).filter(|at| *at < text.len())?;
-            let start = if kind == Type::Object { text.len().min(string_end(text, item) + 1) } else { item };
-            let end = value_end(text, start);
-            at = end + 1;
-            let child = Node { item: item as u32, start: start as u32, end: end as u32 };
-            Some(self.charge(end - item).map(|()| child))
+        items(self.value(node)).map(move |Item { start, value, end }| {
+            let [item, start, end] = [start, value, end].map(|offset| node.start + offset as u32);
+            self.charge((end - item) as usize).map(|()| Node { item, start, end })
         })
+    }
+
+    /// The number of items that a child stands for.
+    pub fn count(self, child: Node) -> usize {
+        count_at(&self.text[child.item_start()..])
+    }
+
+    /// The elements of an array, each with its index, and their number. A [gap](super::gap) has the index of its first.
+    pub fn elements(self, node: Node) -> Done<(Vec<(usize, Node)>, usize)> {
+        let mut len = 0;
+        let number = |child: Node| {
+            len += self.count(child);
+            (len - self.count(child), child)
+        };
+        Ok((self.all_children(node)?.into_iter().map(number).collect(), len))
     }
 
     pub fn all_children(self, node: Node) -> Done<Vec<Node>> {
@@ -133,7 +143,7 @@ impl<'a> Document<'a> {
     }
 
     pub fn len(self, node: Node) -> Done<usize> {
-        self.children(node).try_fold(0, |len, child| child.map(|_| len + 1))
+        self.children(node).try_fold(0, |len, child| child.map(|child| len + self.count(child)))
     }
 
     /// The member with this name, which has its quotes.
@@ -153,16 +163,71 @@ impl<'a> Document<'a> {
     }
 }
 
+/// An element or a member, as offsets in the text of its container.
+pub(super) struct Item {
+    /// Where its name begins, if it has one.
+    pub start: usize,
+    pub value: usize,
+    pub end: usize,
+}
+
+impl Item {
+    /// The name of a member, with its quotes.
+    pub fn name<'t>(&self, container: &'t [u8]) -> &'t [u8] {
+        container.get(self.start..self.value.saturating_sub(1)).unwrap_or_default()
+    }
+
+    /// The number of items that it stands for.
+    pub fn count(&self, container: &[u8]) -> usize {
+        count_at(&container[self.start..])
+    }
+}
+
+#[inline]
+fn count_at(item: &[u8]) -> usize {
+    if is_gap(item) { Gap::at(item).map_or(1, |(gap, _)| gap.count) } else { 1 }
+}
+
+/// The items of an array or an object. Any other value has none.
+pub(super) fn items(container: &[u8]) -> impl Iterator<Item = Item> {
+    items_from(container, 1)
+}
+
+/// The same from the item that begins `at` an offset.
+pub(super) fn items_from(container: &[u8], mut at: usize) -> impl Iterator<Item = Item> {
+    let kind = Type::of(container);
+    let text = &container[..if matches!(kind, Type::Array | Type::Object) { container.len() - 1 } else { 0 }];
+    std::iter::from_fn(move || {
+        let start = Some(at).filter(|at| *at < text.len())?;
+        let value = if kind == Type::Object { text.len().min(string_end(text, start) + 1) } else { start };
+        let end = value_end(text, value);
+        at = end + 1;
+        Some(Item { start, value, end })
+    })
+}
+
 /// The position after the string that begins at `start`.
 pub(super) fn string_end(text: &[u8], start: usize) -> usize {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
     let mut at = start + 1;
-    while let Some(&byte) = text.get(at) {
+    loop {
+        // Eight bytes at a time. The lowest high bit marks the first quote or backslash.
+        while let Some(word) = text.get(at..).and_then(<[u8]>::first_chunk) {
+            let [quotes, escapes] =
+                [b'"', b'\\'].map(|byte| u64::from_le_bytes(*word) ^ (ONES * u64::from(byte)));
+            let found =
+                (quotes.wrapping_sub(ONES) & !quotes | escapes.wrapping_sub(ONES) & !escapes) & ONES << 7;
+            at += found.trailing_zeros() as usize / 8;
+            if found != 0 {
+                break;
+            }
+        }
+        let Some(&byte) = text.get(at) else { return text.len() };
         at += 1 + usize::from(byte == b'\\');
         if byte == b'"' {
-            break;
+            return at;
         }
     }
-    at.min(text.len())
 }
 
 /// The position of the comma after the value that begins at `at`, or else the end of the text.
@@ -186,6 +251,11 @@ pub(super) fn depth(text: &[u8]) -> usize {
     let (mut at, mut depth, mut deepest) = (0, 0_usize, 0);
     while let Some(&byte) = text.get(at) {
         match byte {
+            b'"' if is_gap(&text[at..])
+                && let Some((gap, len)) = Gap::at(&text[at..]) =>
+            {
+                (at, deepest) = (at + len - 1, deepest.max(depth + gap.depth));
+            }
             b'"' => at = string_end(text, at) - 1,
             b'[' | b'{' => (depth, deepest) = (depth + 1, deepest.max(depth + 1)),
             b']' | b'}' => depth = depth.saturating_sub(1),

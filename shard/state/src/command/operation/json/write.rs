@@ -9,13 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::edit::{Edits, merge};
+use super::gap::{ELEMENT_GAP_BYTES, is_gap};
 use super::matches::{
     change_inner_first, change_outer_first, last_moved, nests, put_without, sorted, split_nest,
 };
 use super::text::{Document, Node, Number, Type, Value, unescape, wide_integer};
 use super::{
     JsonArrInsert, JsonArrPop, JsonArrTrim, JsonCalculate, JsonClear, JsonDel, JsonMSet, JsonMerge, JsonSet,
-    JsonStrAppend, JsonToggle, Path, Run, Stored, follows_redis, no_match_at_level_2, no_match_of, store,
+    JsonStrAppend, JsonToggle, Path, Reach, Run, Stored, follows_redis, no_match_at_level_2, no_match_of,
+    store,
 };
 use crate::Key;
 use crate::command::tx::{Class, Done, Stop, Tx};
@@ -42,7 +44,7 @@ impl Stored {
             return Ok(0);
         }
         let (text, count) = edits.apply(&self.text);
-        store(tx, key, self.expiry_ms, &text).await?;
+        self.replace(tx, key, &text).await?;
         tx.notify(Class::Generic, event, key);
         Ok(count)
     }
@@ -85,10 +87,10 @@ impl JsonSet<'_> {
     /// Returns whether it has set a value.
     async fn set(self, tx: &mut Tx, event: &'static str) -> Done<bool> {
         let Self { key, path, value, adds, replaces } = self;
-        let Some(stored) = Stored::open(tx, key).await? else {
+        let Some(stored) = Stored::open(tx, key, &[path], Reach::Place).await? else {
             return if adds { create(tx, key, path, value, event).await.map(|()| true) } else { Ok(false) };
         };
-        let (document, mut edits) = (stored.document(), Edits::default());
+        let (document, mut edits) = (stored.document(), Edits::of(stored.document()));
         let nodes = distinct(path.select(document)?);
         if replaces {
             nodes.iter().try_for_each(|node| edits.replace(*node, value))?;
@@ -106,8 +108,8 @@ impl JsonSet<'_> {
     async fn set_again(self, tx: &mut Tx, first: Option<&Stored>) -> Done {
         let Self { key, path, value, .. } = self;
         let first = first.ok_or_else(|| Stop::failure(NOT_AT_ROOT))?;
-        let stored = Stored::require(tx, key).await?;
-        let (document, mut edits) = (stored.document(), Edits::default());
+        let stored = Stored::require(tx, key, path, Reach::Document).await?;
+        let (document, mut edits) = (stored.document(), Edits::of(stored.document()));
         let old = document.beside(&first.text);
         let (mut nodes, mut new_name) = (path.select(old.0)?, None);
         if nodes.is_empty() {
@@ -118,7 +120,7 @@ impl JsonSet<'_> {
         }
         let mut set = |(document, node): Value<'_>| {
             let Some(name) = new_name else { return Ok(value.to_vec()) };
-            let mut added = Edits::default();
+            let mut added = Edits::of(document);
             if document.type_of(node) == Type::Object && document.member(node, name)?.is_none() {
                 added.append(node, &[name, b":", value])?;
             }
@@ -157,7 +159,7 @@ impl Run for JsonMSet<'_> {
         for (key, (path, _)) in self.items.iter() {
             tx.pace().await?;
             if !seen.insert(key.bytes()) && !path.is_root() && !firsts.contains_key(key.bytes()) {
-                let first = Stored::open(tx, key).await?;
+                let first = Stored::open(tx, key, &[path], Reach::Document).await?;
                 tx.reserve(first.as_ref().map_or(0, |first| first.text.len()))?;
                 firsts.insert(key.bytes(), first);
             }
@@ -186,12 +188,12 @@ impl JsonMerge<'_> {
 impl Run for JsonMerge<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
         let Self { key, path, patch } = self;
-        let Some(stored) = Stored::open(tx, key).await? else {
+        let Some(stored) = Stored::open(tx, key, &[path], Reach::Value).await? else {
             let text = self.merged(Document::new(b"", &Cell::new(0), follows_redis(tx)), None)?;
             create(tx, key, path, &text, "json.merge").await?;
             return tx.reply(Part::Ok);
         };
-        let (document, mut edits) = (stored.document(), Edits::default());
+        let (document, mut edits) = (stored.document(), Edits::of(stored.document()));
         let removes = !document.follows_redis && Type::of(patch) == Type::Null && !path.is_root();
         let nodes = distinct(path.select(document)?);
         if document.follows_redis {
@@ -228,12 +230,14 @@ impl Stored {
 
 impl Run for JsonDel<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
-        let Some(stored) = Stored::open(tx, self.key).await? else { return tx.reply(false) };
+        let Some(stored) = Stored::open(tx, self.key, &[self.path], Reach::Removal).await? else {
+            return tx.reply(false);
+        };
         if self.path.is_root() {
             stored.delete(tx, self.key)?;
             return tx.reply(true);
         }
-        let (document, mut edits) = (stored.document(), Edits::default());
+        let (document, mut edits) = (stored.document(), Edits::of(stored.document()));
         let nodes = self.path.select(document)?;
         if !document.follows_redis || nodes.is_empty() {
             distinct(nodes).into_iter().for_each(|node| edits.remove(&[node]));
@@ -247,7 +251,7 @@ impl Run for JsonDel<'_> {
         if matches!(&text[..], b"[]" | b"{}") {
             stored.delete(tx, self.key)?;
         } else {
-            store(tx, self.key, stored.expiry_ms, &text).await?;
+            stored.replace(tx, self.key, &text).await?;
             tx.notify(Class::Generic, "json.del", self.key);
         }
         tx.reply(count)
@@ -256,8 +260,8 @@ impl Run for JsonDel<'_> {
 
 impl Run for JsonClear<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
-        let stored = Stored::require(tx, self.key).await?;
-        let (document, mut edits) = (stored.document(), Edits::default());
+        let stored = Stored::require(tx, self.key, self.path, Reach::Surface).await?;
+        let (document, mut edits) = (stored.document(), Edits::of(stored.document()));
         let cleared = |node| {
             let value = document.value(node);
             let empty: &[u8] = match Type::of(value) {
@@ -284,6 +288,7 @@ struct Change<'a> {
     path: Path<'a>,
     of: Type,
     event: &'static str,
+    reach: Reach,
     /// Whether it moves the elements of arrays, which decides the match that counts as the last.
     moves: bool,
 }
@@ -295,8 +300,9 @@ impl Change<'_> {
         tx: &mut Tx,
         mut change: impl FnMut(Document<'_>, Node, &mut Edits) -> Done<T>,
     ) -> Done<Vec<Option<T>>> {
-        let stored = Stored::require(tx, self.key).await?;
-        let (document, mut edits, mut results) = (stored.document(), Edits::default(), Vec::new());
+        let stored = Stored::require(tx, self.key, self.path, self.reach).await?;
+        let (document, mut edits, mut results) =
+            (stored.document(), Edits::of(stored.document()), Vec::new());
         if document.follows_redis {
             let nodes = self.path.select(document)?;
             let matches = sorted(&nodes, |node| document.type_of(node) == self.of);
@@ -358,6 +364,8 @@ struct IntegerArrays {
     /// The run of integers that was checked last, so that its other elements cost nothing.
     run: Range<usize>,
     is_array: bool,
+    /// Whether a run has ended at a gap, so that the answer needs all of the document.
+    has_met_gap: bool,
 }
 
 impl IntegerArrays {
@@ -371,6 +379,11 @@ impl IntegerArrays {
             let start = before.len() - before.iter().rev().take_while(is_part).count();
             let end = before.len() + after.iter().take_while(is_part).count();
             document.charge(end - start)?;
+            let is_after_gap = start.checked_sub(ELEMENT_GAP_BYTES).is_some_and(|at| is_gap(&before[at..]));
+            if is_after_gap || is_gap(&document.text[end..]) {
+                self.has_met_gap = true;
+                return Err(Stop::failure(OVERFLOW));
+            }
             let mut numbers = document.text[start..end].split(|byte| *byte == b',').map(wide_integer);
             self.is_array = before[..start].ends_with(b"[")
                 && document.text[end..].starts_with(b"]")
@@ -415,14 +428,25 @@ impl JsonCalculate<'_> {
 
 impl Run for JsonCalculate<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
+        let mut arrays = IntegerArrays::default();
+        match self.calculate(tx, Reach::Surface, &mut arrays).await {
+            Err(Stop::Failure(_)) if arrays.has_met_gap => {
+                self.calculate(tx, Reach::Document, &mut IntegerArrays::default()).await
+            }
+            done => done,
+        }
+    }
+}
+
+impl JsonCalculate<'_> {
+    async fn calculate(self, tx: &mut Tx, reach: Reach, arrays: &mut IntegerArrays) -> Done {
         let event = if self.multiplies { "json.nummultby" } else { "json.numincrby" };
         let (change, operand) = (
-            Change { key: self.key, path: self.path, of: Type::Number, event, moves: false },
+            Change { key: self.key, path: self.path, of: Type::Number, event, reach, moves: false },
             Number::parse(self.operand),
         );
-        let mut arrays = IntegerArrays::default();
         let calculate = |document: Document<'_>, node, edits: &mut Edits| {
-            let text = match self.wide_result((document, node), &mut arrays)? {
+            let text = match self.wide_result((document, node), arrays)? {
                 Some(text) => text,
                 None => self.result(Number::parse(document.value(node)), operand)?.text(),
             };
@@ -439,8 +463,14 @@ impl Run for JsonToggle<'_> {
         const fn text(value: bool) -> &'static [u8] {
             if value { b"true" } else { b"false" }
         }
-        let change =
-            Change { key: self.key, path: self.path, of: Type::Boolean, event: "json.toggle", moves: false };
+        let change = Change {
+            key: self.key,
+            path: self.path,
+            of: Type::Boolean,
+            event: "json.toggle",
+            reach: Reach::Surface,
+            moves: false,
+        };
         let toggle = |document: Document<'_>, node, edits: &mut Edits| {
             let value = document.value(node) != text(true);
             edits.replace(node, text(value)).map(|()| value)
@@ -460,45 +490,69 @@ impl Run for JsonStrAppend<'_> {
                 .splice(node.end() - 1..node.end(), &[tail])
                 .map(|()| unescape(document.value(node)).len() + added)
         };
-        Change { key: self.key, path: self.path, of: Type::String, event: "json.strappend", moves: false }
-            .resize(tx, append)
-            .await
+        Change {
+            key: self.key,
+            path: self.path,
+            of: Type::String,
+            event: "json.strappend",
+            reach: Reach::Surface,
+            moves: false,
+        }
+        .resize(tx, append)
+        .await
     }
+}
+
+/// The element with this index among the result of [`Document::elements`].
+fn element_at(elements: &[(usize, Node)], index: i64) -> Option<Node> {
+    elements.binary_search_by_key(&(index as usize), |(index, _)| *index).ok().map(|at| elements[at].1)
 }
 
 impl Run for JsonArrInsert<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
         let values = Vec::from_iter(self.values.iter()).join(&b',');
         let insert = |document: Document<'_>, node, edits: &mut Edits| {
-            let elements = document.all_children(node)?;
-            let len = elements.len() as i64;
+            let (elements, count) = document.elements(node)?;
+            let len = count as i64;
             let index = self.index.map_or(len, |index| if index < 0 { index + len } else { index });
             if !(0..=len).contains(&index) {
                 return Err(Stop::failure("ERR index out of bounds"));
             }
-            match elements.get(index as usize) {
+            match element_at(&elements, index) {
                 Some(next) => edits.splice(next.start()..next.start(), &[&values, b","])?,
                 None => edits.append(node, &[&values])?,
             }
-            Ok(elements.len() + self.values.count() as usize)
+            Ok(count + self.values.count() as usize)
         };
         let event = if self.index.is_some() { "json.arrinsert" } else { "json.arrappend" };
-        Change { key: self.key, path: self.path, of: Type::Array, event, moves: self.index.is_some() }
-            .resize(tx, insert)
-            .await
+        Change {
+            key: self.key,
+            path: self.path,
+            of: Type::Array,
+            event,
+            reach: Reach::Elements([self.index.unwrap_or(-1); 2]),
+            moves: self.index.is_some(),
+        }
+        .resize(tx, insert)
+        .await
     }
 }
 
 impl Run for JsonArrPop<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
-        let change =
-            Change { key: self.key, path: self.path, of: Type::Array, event: "json.arrpop", moves: true };
+        let change = Change {
+            key: self.key,
+            path: self.path,
+            of: Type::Array,
+            event: "json.arrpop",
+            reach: Reach::Elements([self.index; 2]),
+            moves: true,
+        };
         let pop = |document: Document<'_>, node, edits: &mut Edits| {
-            let elements = document.all_children(node)?;
-            let len = elements.len() as i64;
+            let (elements, len) = document.elements(node).map(|(all, len)| (all, len as i64))?;
             let index = if self.index < 0 { self.index + len } else { self.index.min(len - 1) };
-            let element = elements.get(index.max(0) as usize).inspect(|element| edits.remove(&[**element]));
-            Ok(element.map(|element| document.value(*element).to_vec()))
+            let element = element_at(&elements, index.max(0)).inspect(|element| edits.remove(&[*element]));
+            Ok(element.map(|element| document.value(element).to_vec()))
         };
         let results = change.apply(tx, pop).await?;
         change.reply(tx, &results, |value| value.as_deref().into()).await
@@ -508,18 +562,27 @@ impl Run for JsonArrPop<'_> {
 impl Run for JsonArrTrim<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
         let trim = |document: Document<'_>, node, edits: &mut Edits| {
-            let elements = document.all_children(node)?;
-            let len = elements.len() as i64;
+            let (elements, len) = document.elements(node).map(|(all, len)| (all, len as i64))?;
             let absolute = |index: i64| if index < 0 { (index + len).max(0) } else { index };
             let (start, end) =
                 (absolute(self.start).min(len), absolute(self.stop).saturating_add(1).min(len));
             let kept = start as usize..end.max(start) as usize;
-            edits.remove(&elements[..kept.start]);
-            edits.remove(&elements[kept.end..]);
+            for removed in [0..kept.start, kept.end..usize::MAX] {
+                let nodes =
+                    elements.iter().filter(|(index, _)| removed.contains(index)).map(|&(_, node)| node);
+                edits.remove(&Vec::from_iter(nodes));
+            }
             Ok(kept.len())
         };
-        Change { key: self.key, path: self.path, of: Type::Array, event: "json.arrtrim", moves: true }
-            .resize(tx, trim)
-            .await
+        Change {
+            key: self.key,
+            path: self.path,
+            of: Type::Array,
+            event: "json.arrtrim",
+            reach: Reach::Elements([self.start, self.stop]),
+            moves: true,
+        }
+        .resize(tx, trim)
+        .await
     }
 }

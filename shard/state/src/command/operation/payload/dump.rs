@@ -2,6 +2,7 @@
 
 use crate::command::operation::bloom;
 use crate::command::operation::hash::Hash;
+use crate::command::operation::json::whole_text;
 use crate::command::operation::list::{End, List};
 use crate::command::operation::set::Set;
 use crate::command::operation::sorted_set::SortedSet;
@@ -73,7 +74,10 @@ pub(crate) async fn serialize(tx: &mut Tx, key: Key<'_>, row: Row<'_>) -> Done<V
         KeyType::SortedSet => sorted_set(tx, key, &mut out).await?,
         KeyType::Hash => hash(tx, key, &mut out).await?,
         KeyType::Stream => stream(tx, key, &mut out).await?,
-        KeyType::Json => out.module(tx, module::JSON, &[row.value])?,
+        KeyType::Json => {
+            let text = whole_text(tx, key, &row).await?;
+            out.module(tx, module::JSON, &[&text])?;
+        }
         KeyType::Bloom => {
             let [header, pages] = bloom::dump(tx, key).await?;
             out.module(tx, module::BLOOM, &[&header, &pages])?;
