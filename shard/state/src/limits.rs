@@ -200,6 +200,8 @@ pub const PATTERN_BYTES_MAX: usize = 1 << 10;
 pub const FIELD_BYTES_MAX: usize = KEY_BYTES_MAX;
 /// Bytes of the fields and values of one stream entry, which is one row.
 pub const STREAM_ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
+/// The canonical text of a JSON document, from exec level 3 on.
+pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 /// The latest deadline of a hash field, in milliseconds since 1970. Redis has the same limit.
 pub const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 /// One logged pass of the garbage collector deletes at most this many expired fields of a hash.
@@ -248,6 +250,8 @@ pub(crate) struct ExecLimits {
     /// The buffers of a list grow to hold this many elements, and the leaves of a sorted set this many members.
     pub buffer_elements: usize,
     pub leaf_members: usize,
+    /// Whether a sparse leaf of a sorted set merges with a sibling.
+    pub merges_leaves: bool,
     /// Whether an approximate trim of a stream assumes full blocks, instead of reading the first one.
     pub assumes_full_blocks: bool,
     /// Whether scores and consumer groups behave as in current Redis, and not as in Redis 7.0.
@@ -284,6 +288,7 @@ impl ExecLimits {
             undivided_bytes_max: usize::MAX,
             buffer_elements: 0,
             leaf_members: 1,
+            merges_leaves: false,
             assumes_full_blocks: false,
             follows_current_redis: false,
             digested_header_bytes: usize::MAX,
@@ -302,8 +307,9 @@ impl ExecLimits {
             ..FIRST
         };
         const THIRD: ExecLimits = ExecLimits {
+            merges_leaves: true,
             digested_header_bytes: 128,
-            document_bytes_max: crate::operation::json::DOCUMENT_BYTES_MAX,
+            document_bytes_max: DOCUMENT_BYTES_MAX,
             unpaged_document_bytes_max: 8 << 10,
             ..SECOND
         };

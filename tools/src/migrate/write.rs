@@ -182,15 +182,19 @@ impl Parts<'_> {
     }
 
     /// Adds a JSON value with a command on the first path, which puts it at the second. A container that
-    /// exceeds an argument starts empty.
+    /// exceeds an argument starts with the items that fit.
     fn add_json(&mut self, name: &[u8], [path, place]: [&[u8]; 2], text: &[u8]) -> Result<(), String> {
-        let whole: &[u8] = match text {
-            [b'[', ..] if text.len() > VALUE_BYTES_MAX => b"[]",
-            [b'{', ..] if text.len() > VALUE_BYTES_MAX => b"{}",
-            _ => return self.add(&[name], &[path, text]),
+        let ([b'[', .., closing] | [b'{', .., closing], true) = (text, text.len() > VALUE_BYTES_MAX) else {
+            return self.add(&[name], &[path, text]);
         };
-        self.add(&[name], &[path, whole])?;
-        json::children(text).enumerate().try_for_each(|(index, (member, value))| {
+        let ends = json::children(text).scan(0, |end, (member, value)| {
+            *end += 1 + member.len() + usize::from(!member.is_empty()) + value.len();
+            Some(*end)
+        });
+        let (count, end) =
+            (1..).zip(ends).take_while(|(_, end)| *end < VALUE_BYTES_MAX).last().unwrap_or((0, 1));
+        self.add(&[name], &[path, &[&text[..end], &[*closing]].concat()])?;
+        json::children(text).enumerate().skip(count).try_for_each(|(index, (member, value))| {
             if member.is_empty() {
                 self.add_json(
                     b"JSON.ARRAPPEND",

@@ -21,7 +21,7 @@ use crate::table::{EMPTY, Keys, Spec};
 pub const JSON_TOO_LARGE: CommandError<'static> = CommandError::Unsupported(
     "TOOLONG a JSON document may have 64 MiB, 128 levels of nesting and strings of 16 MiB: split it into several keys",
 );
-const _: () = assert!(json::DOCUMENT_BYTES_MAX == 64 << 20 && json::DEPTH_MAX == 128);
+const _: () = assert!(pinion_state::limits::DOCUMENT_BYTES_MAX == 64 << 20 && json::DEPTH_MAX == 128);
 /// The paths of one JSON.GET.
 const PATHS_MAX: usize = 1_024;
 

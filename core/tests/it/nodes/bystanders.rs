@@ -220,7 +220,7 @@ fn a_write_does_not_wait_for_a_long_pipeline_of_costly_commands() {
         let (mut cluster, flooder) = small_server(seed(433));
         let document = format!(r#"{{"n":0,"text":"{}"}}"#, "x".repeat(3 << 20));
         pipeline(&mut cluster, flooder, &format!("PINION ORDER {order}; JSON.SET {{a}}doc $ {document}"));
-        send(&mut cluster, flooder, &["JSON.NUMINCRBY {a}doc $.n 1"; COMMANDS].join("; "));
+        send(&mut cluster, flooder, &["JSON.NUMINCRBY {a}doc $..n 1"; COMMANDS].join("; "));
         // Further input makes each reply leave at once.
         cluster.run_until(1, |_| false);
         send(&mut cluster, flooder, "PING");

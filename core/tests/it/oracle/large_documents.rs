@@ -15,7 +15,8 @@ fn value(rng: &mut fastrand::Rng, items_max: usize) -> Json {
     let count = rng.usize(..=items_max);
     // Most items of a long container are scalars, so that the model stays small.
     let item = |rng: &mut fastrand::Rng| {
-        let items_max = if rng.usize(..count) < 3 { items_max / 5 } else { 0 };
+        let items_max =
+            if rng.usize(..count) < 3 { items_max / 5 } else { 2 * usize::from(rng.u8(..8) == 0) };
         value(rng, items_max)
     };
     match rng.u8(..if items_max == 0 { 5 } else { 2 }) {
@@ -98,6 +99,12 @@ fn command(rng: &mut fastrand::Rng, document: &Json) -> String {
     format!("json.{}", Vec::from_iter(parts).join(" "))
 }
 
+/// The text of a document. It is empty if the key does not exist.
+fn whole(node: &mut Simulated, key: &str) -> String {
+    let Value::Bulk(text) = node.ask(&words(&format!("json.get {key}"))) else { return String::new() };
+    String::from_utf8(text).expect("JSON is UTF-8")
+}
+
 /// Runs a command on the model and on the large document, and returns the reply.
 fn agree(node: &mut Simulated, line: &str) -> String {
     let small = ask(node, &line.replace(" K", " small"));
@@ -116,8 +123,8 @@ fn fuzz_large_documents_against_small_ones() {
             let Ok(document) = serde_json::from_str(&text) else { break };
             let line = command(&mut rng, &document);
             agree(node, &line);
-            text = ask(node, "json.get small");
-            let large = ask(node, "json.get large");
+            text = whole(node, "small");
+            let large = whole(node, "large");
             assert!(large == padded(&text), "after {line}: {} and {text}", large.replace('~', ""));
         }
         if round % 4 == 0 {
@@ -141,7 +148,17 @@ fn commands_on_keys_take_all_pages_of_a_document() {
     for line in ["copy b c", "rename c {c}d", "rename {c}d e", "pexpire e 100000", "del a b"] {
         assert!(matches!(&*ask(node, line), "OK" | "1" | "2"), "{line}");
     }
-    assert_eq!(ask(node, "json.get e"), text);
+    assert!(whole(node, "e") == text);
+}
+
+#[test]
+fn a_popped_element_comes_with_its_own_pages() {
+    let (node, elements) = (&mut node(), [users(3), users(20), users(4)]);
+    assert_eq!(ask(node, &format!("json.set d $ [{}]", elements.join(","))), "OK");
+    for (index, element) in [(1, &elements[1]), (-1, &elements[2]), (0, &elements[0])] {
+        let popped = node.ask(&words(&format!("json.arrpop d . {index}"))).into_bytes();
+        assert!(popped == element.as_bytes(), "{:.200}", popped.escape_ascii().to_string());
+    }
 }
 
 #[test]
@@ -154,5 +171,6 @@ fn a_document_grows_to_its_limit() {
     }
     let reply = ask(node, &format!("json.arrappend d . {part}"));
     assert!(reply.starts_with("TOOLONG a JSON document may have 64 MiB"), "{reply}");
-    assert_eq!([ask(node, "json.numincrby d [7][120] 5"), ask(node, "json.arrlen d")], ["5", "8"]);
+    assert_eq!(ask(node, "json.mset d $[7][120] 1 d $[0][0] 2"), "OK");
+    assert_eq!([ask(node, "json.numincrby d [7][120] 5"), ask(node, "json.arrlen d")], ["6", "8"]);
 }

@@ -117,7 +117,8 @@ fn a_document_above_the_limit_of_an_argument_is_exported_and_imported() {
     let mut new = connect(&servers.new);
     ok(&mut new, r#"JSON.SET doc $ {"a\"'":[null,{"b":[]}],"z":1.5}"#);
     let item = format!(r#" {{"text":"{}"}}"#, "x".repeat(100_000));
-    (0..9).for_each(|_| _ = ok(&mut new, &format!("JSON.ARRAPPEND doc $..b{}", item.repeat(20))));
+    (0..9)
+        .for_each(|_| _ = ok(&mut new, &format!(r#"JSON.ARRAPPEND doc $["a\"'"][1].b{}"#, item.repeat(20))));
     let before = ok(&mut new, "JSON.GET doc");
     servers.ctl("export large.rdb --address NEW", true);
     ok(&mut new, "FLUSHALL");

@@ -31,8 +31,6 @@ use crate::encoding::row::Row;
 use crate::members::Level;
 use crate::{Key, KeyType, ReplyError};
 
-/// The length of a document's canonical text at the newest exec level.
-pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 /// The nesting of arrays and objects. These limits belong to exec level 2.
 pub const DEPTH_MAX: usize = 128;
 /// The bytes that a command may scan in one document. It scans without yielding.

@@ -143,8 +143,10 @@ pub(super) async fn modules(world: &World, round: u64) -> Outcome {
     let [document, filter] = ["document", "filter"].map(|name| format!("{name}:{round}"));
     let (mut client, items) = (world.connect()?, list(12, |item| format!("{round}:{item}")));
     let all = format!("[{}]", list(12, |_| "1".to_owned()));
+    // Every other document is stored in pages.
+    let long = format!("[{}7]", "7,".repeat(5_000 * (round % 2) as usize));
     let create =
-        format!("JSON.SET {document} $ [0]; BF.INSERT {filter} ERROR 1e-12 CAPACITY 2 ITEMS {items}");
+        format!("JSON.SET {document} $ [0,{long}]; BF.INSERT {filter} ERROR 1e-12 CAPACITY 2 ITEMS {items}");
     client.expect(&create, &format!("OK; {all}")).await?;
     world.pause(300).await;
     let block = format!("MULTI; JSON.NUMINCRBY {document} [0] 1; BF.ADD {filter} last; EXEC");
@@ -152,8 +154,9 @@ pub(super) async fn modules(world: &World, round: u64) -> Outcome {
     world.pause(300).await;
     let moves =
         format!("COPY {document} copy:{round}; RENAME {filter} moved:{round}; JSON.ARRAPPEND {document} . 2");
-    client.expect(&moves, "1; OK; 2").await?;
-    world.add_fact(format!("JSON.GET {document}; JSON.GET copy:{round}"), "[1,2]; [1]");
+    client.expect(&moves, "1; OK; 3").await?;
+    world
+        .add_fact(format!("JSON.GET {document}; JSON.GET copy:{round}"), format!("[1,{long},2]; [1,{long}]"));
     world.add_fact(format!("BF.MEXISTS moved:{round} {items}; BF.CARD moved:{round}"), format!("{all}; 13"));
     Ok(())
 }

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::DEPTH_MAX;
 use super::text::{float_text, string_end, wide_integer};
-use super::{DEPTH_MAX, DOCUMENT_BYTES_MAX};
+use crate::limits::DOCUMENT_BYTES_MAX;
 
 /// Why a text is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

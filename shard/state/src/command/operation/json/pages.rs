@@ -47,6 +47,8 @@ pub(super) enum Reach {
     Removal,
     /// The elements at these indexes, or the nearest ones. A negative index counts from the end.
     Elements([i64; 2]),
+    /// The same for one index, with all that the element contains.
+    Element(i64),
     /// All of it.
     Value,
     /// All of the document.
@@ -135,17 +137,21 @@ impl Pages {
             let Some(child) = self.fill_item(tx, text, &mut value, rank).await? else { return Ok(()) };
             value = child;
         }
-        match reach {
-            Reach::Elements(indexes) if Type::of(&text[value.clone()]) == Type::Array => {
-                let len = count_of(&text[value.clone()]) as i64;
-                let [first, second] =
-                    indexes.map(|index| if index < 0 { index + len } else { index }.min(len - 1).max(0));
-                for index in std::iter::once(first).chain((second != first).then_some(second)) {
-                    self.fill_item(tx, text, &mut value, index as usize).await?;
-                }
-                Ok(())
-            }
-            Reach::Value => self.fill_all(tx, text, value).await,
+        let indexes = match reach {
+            Reach::Value => return self.fill_all(tx, text, value).await,
+            _ if Type::of(&text[value.clone()]) != Type::Array => return Ok(()),
+            Reach::Elements(indexes) => indexes,
+            Reach::Element(index) => [index; 2],
+            _ => return Ok(()),
+        };
+        let len = count_of(&text[value.clone()]) as i64;
+        let [first, last] =
+            indexes.map(|index| if index < 0 { index + len } else { index }.min(len - 1).max(0));
+        if first != last {
+            self.fill_item(tx, text, &mut value, first as usize).await?;
+        }
+        match (self.fill_item(tx, text, &mut value, last as usize).await?, reach) {
+            (Some(element), Reach::Element(_)) => self.fill_all(tx, text, element).await,
             _ => Ok(()),
         }
     }

@@ -118,7 +118,7 @@ impl<'a> Path<'a> {
 pub(super) struct Query<'a>(Vec<Segment<'a>>);
 
 /// A segment that selects at most one child.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step<'a> {
     Name(&'a [u8]),
     Index(i64),

@@ -214,7 +214,7 @@ pub(super) fn string_end(text: &[u8], start: usize) -> usize {
         // Eight bytes at a time. The lowest high bit marks the first quote or backslash.
         while let Some(word) = text.get(at..).and_then(<[u8]>::first_chunk) {
             let [quotes, escapes] =
-                [b'"', b'\\'].map(|byte| u64::from_le_bytes(*word) ^ (ONES * u64::from(byte)));
+                (*b"\"\\").map(|byte| u64::from_le_bytes(*word) ^ (ONES * u64::from(byte)));
             let found =
                 (quotes.wrapping_sub(ONES) & !quotes | escapes.wrapping_sub(ONES) & !escapes) & ONES << 7;
             at += found.trailing_zeros() as usize / 8;

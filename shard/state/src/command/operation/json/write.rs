@@ -13,6 +13,7 @@ use super::gap::{ELEMENT_GAP_BYTES, is_gap};
 use super::matches::{
     change_inner_first, change_outer_first, last_moved, nests, put_without, sorted, split_nest,
 };
+use super::path::Step;
 use super::text::{Document, Node, Number, Type, Value, unescape, wide_integer};
 use super::{
     JsonArrInsert, JsonArrPop, JsonArrTrim, JsonCalculate, JsonClear, JsonDel, JsonMSet, JsonMerge, JsonSet,
@@ -142,6 +143,16 @@ impl Run for JsonSet<'_> {
     }
 }
 
+/// Whether the paths name single places, none of which can lie within another. Their order then does not matter.
+fn are_apart(paths: &[Path<'_>]) -> bool {
+    let is_fixed = |step: &Step<'_>| !matches!(step, Step::Index(..0));
+    let places =
+        paths.iter().map(|path| path.query().ok()?.steps().map(|step| step.filter(is_fixed)).collect());
+    let Some(mut places) = places.collect::<Option<Vec<Vec<_>>>>() else { return false };
+    places.sort_unstable();
+    places.array_windows().all(|[outer, next]| !next.starts_with(outer))
+}
+
 impl Run for JsonMSet<'_> {
     async fn run(self, tx: &mut Tx) -> Done {
         let items = self.items.iter();
@@ -155,13 +166,17 @@ impl Run for JsonMSet<'_> {
             return tx.reply(Part::Ok);
         }
         // All paths refer to the documents before the command. That matters for a key that is named again.
-        let (mut seen, mut firsts) = (BTreeSet::new(), BTreeMap::new());
+        let (mut paths, mut firsts) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         for (key, (path, _)) in self.items.iter() {
             tx.pace().await?;
-            if !seen.insert(key.bytes()) && !path.is_root() && !firsts.contains_key(key.bytes()) {
-                let first = Stored::open(tx, key, &[path], Reach::Document).await?;
+            paths.entry(key.bytes()).or_default().push(path);
+        }
+        for (key, paths) in paths {
+            tx.pace().await?;
+            if paths[1..].iter().any(|path| !path.is_root()) && !are_apart(&paths) {
+                let first = Stored::open(tx, Key::new(key), &[Path::ROOT], Reach::Document).await?;
                 tx.reserve(first.as_ref().map_or(0, |first| first.text.len()))?;
-                firsts.insert(key.bytes(), first);
+                firsts.insert(key, first);
             }
         }
         for set in sets {
@@ -545,7 +560,7 @@ impl Run for JsonArrPop<'_> {
             path: self.path,
             of: Type::Array,
             event: "json.arrpop",
-            reach: Reach::Elements([self.index; 2]),
+            reach: Reach::Element(self.index),
             moves: true,
         };
         let pop = |document: Document<'_>, node, edits: &mut Edits| {
