@@ -435,6 +435,11 @@ impl Tree {
         self.shared.layers.borrow().active.active_bytes()
     }
 
+    /// Notes that a replay would process so many bytes, besides writing its rows.
+    pub fn add_replay_work(&self, bytes: usize) {
+        self.shared.layers.borrow().active.add_replay_work(bytes);
+    }
+
     /// The estimated time to replay the writes since the last seal.
     #[must_use]
     pub fn active_replay_nanos(&self) -> u64 {

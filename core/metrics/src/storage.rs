@@ -161,7 +161,7 @@ pub const FIGURES: [Figure; 48] = [
         |of| of.pool.replay_nanos / 1000,
         Now,
         "recovery_micros",
-        "Estimated time to replay the log after a crash",
+        "Estimated time to apply the unflushed writes after a crash, without reading the log",
     ),
     (
         |of| of.pool.budget_bytes.saturating_sub(of.pool.dirty_bytes).max(of.cache.budget_bytes) as u64,

@@ -71,6 +71,10 @@ impl Pool {
         previous
     }
 
+    pub fn add_replay_work(&self, bytes: usize) {
+        self.inner.borrow_mut().add_replay_nanos(bytes as u64 / 2);
+    }
+
     pub fn has_head(&self, key: &[u8], hash: u64) -> bool {
         self.inner.borrow().find_head(key, hash).is_some()
     }

@@ -157,7 +157,12 @@ fn a_read_that_a_halt_overtakes_is_refused() {
     assert_eq!(at, Timestamp(200));
     let to = ReplyTo { core: pinion_state::CoreId(0), slot: 0, index: 0 };
     let mut count = |halts: bool| {
-        let prepared = machine.apply.prepare(Read::DbSize { cursor: 0, count: 10 });
+        let prepared = machine.apply.prepare(Read::Scan {
+            cursor: 0,
+            count: 10,
+            pattern: b"",
+            kind: pinion_state::TypeFilter::Any,
+        });
         machine.read(&prepared, at, 0, to, &mut nobody);
         if halts {
             machine.forget_rows(ReplyError::ReadOnly);
@@ -169,7 +174,7 @@ fn a_read_that_a_halt_overtakes_is_refused() {
     };
     let counted = count(false);
     let refused = [OwnedReply::Plain(Reply::Error(ReplyError::ReadOnly))];
-    assert!(counted.len() == 1 && counted != refused, "{counted:?}");
+    assert!(counted.len() == 2, "{counted:?}");
     assert_eq!(count(true), refused);
 }
 

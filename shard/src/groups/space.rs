@@ -221,7 +221,9 @@ impl Groups {
         let half = engine.dirty_bytes_max() / 2;
         let by_bytes =
             (engine.dirty_bytes() >= half).then(|| self.largest(half as u64, |it| it.active_bytes() as u64));
-        let by_time = || self.largest(target_nanos, Tree::active_replay_nanos);
+        // A tree without dirty rows cannot be flushed.
+        let nanos = |tree: &Tree| if tree.active_bytes() > 0 { tree.active_replay_nanos() } else { 0 };
+        let by_time = || self.largest(target_nanos, nanos);
         if let Some(at) =
             by_bytes.flatten().or_else(|| (engine.replay_nanos() >= target_nanos).then(by_time)?)
         {

@@ -67,7 +67,7 @@ fn a_table_shows_sizes_amplification_and_damage() {
     for part in [
         "core 0       tables            rows     bytes\n",
         "dirty rows                              3.00M\n",
-        "pool       5.00M resident of 64.00M; hit rate 80.0 %, 1,200 rows evicted; a recovery takes about 2.5 s\n",
+        "pool       5.00M resident of 64.00M; hit rate 80.0 %, 1,200 rows evicted; a replay takes about 2.5 s\n",
         &format!("level 1           5       1,234,567    80.00M  {}\n", "#".repeat(40)),
         &format!("level 0           2           1,000    20.00M  {}\n", "#".repeat(10)),
         "values            4                     8.00M  75.0 % in use\n",

@@ -58,7 +58,7 @@ fn put_core(core: &CoreStorage, largest: u64, out: &mut String) -> std::fmt::Res
         CLASSES.iter().map(|class| format!("{class} {}", percent(core.hit_ratio(class)))).collect();
     writeln!(
         out,
-        "pool       {} resident of {}; hit rate {}, {} rows evicted; a recovery takes about {:.1} s",
+        "pool       {} resident of {}; hit rate {}, {} rows evicted; a replay takes about {:.1} s",
         bytes("resident_bytes"),
         bytes("pool_budget_bytes"),
         percent(core.pool_hit_ratio()),

@@ -53,7 +53,7 @@ pub(super) fn is_loggable_read(command: CommandId, action: &Action<'_>) -> bool 
 }
 
 /// Whether the request of a write shows that it cannot exceed a size limit.
-#[inline]
+#[inline(always)]
 pub(super) fn is_bounded(
     command: CommandId,
     action: &Action<'_>,

@@ -450,7 +450,7 @@ impl Core {
     }
 
     /// Whether a command becomes one of those jobs. A job reads at the leaders, so replica reads stay out.
-    #[inline]
+    #[inline(always)]
     pub(super) fn joins_batch(&self, conn: ConnId, action: &Action<'_>) -> bool {
         self.is_batching(conn)
             && may_batch(action)

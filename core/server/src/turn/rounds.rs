@@ -9,6 +9,7 @@
 //! | a write | all its keys are in one group |
 //! | a MULTI block | it also watches no key, and each of its commands has one key |
 //! | a blocking pop | it is certain to find an element, and no other client waits for its keys |
+//! | a removal of a range | its key is small |
 //! | a read | it would otherwise wait for the writes before it |
 //!
 //! An MSET with keys in several groups joins as one SET per key. It stays atomic without locks: a round is logged as a
@@ -70,6 +71,10 @@ fn divisible<'r, 'a>(action: &'r Action<'a>) -> Option<&'r Keyed<'a>> {
     (keyed.kind == KeyedKind::MSet && keyed.len() <= DIVIDED_KEYS_MAX).then_some(keyed)
 }
 
+fn removes_range(action: &Action<'_>) -> bool {
+    matches!(action, Action::Operation(operation) if operation.as_operation().removes_range())
+}
+
 #[inline(always)]
 fn supply_of(action: &Action<'_>) -> Supply {
     if let Action::Operation(operation) = action { operation.as_operation().supply() } else { Supply::Other }
@@ -125,10 +130,12 @@ impl Core {
         let Some(key) = action.only_key().filter(|_| is_bounded) else {
             return Ok(self.admit_write(conn, command, (action, request), is_bounded));
         };
-        Ok(self.admit_key(&key, bytes).map(|place| {
-            self.note_effect(conn, &key, effect(command, request, bytes, supply_of(action)));
-            Way::Round(Seat { place, is_bounded, is_read: false })
-        }))
+        let place = match self.admit_key(&key, bytes) {
+            Ok(place) => place,
+            Err(admission) => return Ok(Err(admission)),
+        };
+        self.note_effect(conn, &key, effect(command, request, bytes, supply_of(action)));
+        Ok(Ok(Way::Round(Seat { place, is_bounded, is_read: false })))
     }
 
     #[inline(always)]
@@ -236,7 +243,7 @@ impl Core {
         Ok(way)
     }
 
-    /// Admits a blocking pop, a MULTI block or a read.
+    /// Admits a blocking pop, a range removal, a MULTI block or a read.
     #[inline(never)]
     fn admit_other(
         &mut self,
@@ -248,6 +255,12 @@ impl Core {
         match action {
             Action::Blocking(blocking) => {
                 return Ok(self.admit_pop(conn, command, (blocking, request), bytes));
+            }
+            // A large removal would have to run in steps.
+            _ if removes_range(action) => {
+                let way = self.admit_write(conn, command, (action, request), false);
+                let is_large = matches!(way, Ok(Way::Round(Seat { is_bounded: false, .. })));
+                return Ok(if is_large { Err(Admission::Closed) } else { way });
             }
             Action::Transaction(TransactionAsk::Exec) => return Ok(self.admit_block(conn)),
             _ => {}
@@ -305,7 +318,9 @@ impl Core {
         (action, request): (&Action<'_>, &Request<'_>),
     ) {
         let is_read = is_loggable_read(command, action);
-        if !self.keeps_local_order(self.connection(conn)) || !is_read && !fits_round(action) {
+        if !self.keeps_local_order(self.connection(conn))
+            || !(is_read || fits_round(action) || removes_range(action))
+        {
             return;
         }
         let has_one_key = match action {

@@ -112,8 +112,8 @@ impl Core {
         joins.then_some((Run::Window, Way::Window(span)))
     }
 
-    /// Whether a read joins the open window of its connection. It
-    /// counts as a [take](crate::connection::conn::takes), because it cannot run again.
+    /// Whether a read joins the open window of its connection. It counts as a
+    /// [take](crate::connection::conn::takes), because it cannot run again.
     #[inline]
     fn admits_read_to_window(
         &mut self,

@@ -415,6 +415,7 @@ impl Store {
 
     /// Moves some writes of an outcome to the tree. Returns true when none is left.
     pub fn write_some(&mut self, outcome: &mut Outcome, env: &Env) -> bool {
+        self.tree.add_replay_work(std::mem::take(&mut outcome.work_bytes));
         // Reads between two slices need the old versions.
         let may_overwrite = std::mem::take(&mut self.may_overwrite);
         let is_done = self.write_changes(outcome.changes(), env);
@@ -512,7 +513,7 @@ impl Store {
     }
 
     /// Writes a row that the digest has. Its cell is followed by the last `kept_bytes` of its resident version.
-    #[inline]
+    #[inline(always)]
     fn put(&mut self, row: &[u8], hash: u64, at: Timestamp, cell: Cell<'_>, kept_bytes: usize) {
         let previous = match kept_bytes {
             0 => self.tree.write(row, hash, at, cell, self.may_overwrite),

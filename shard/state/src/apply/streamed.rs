@@ -16,7 +16,7 @@ use super::read::PendingRead;
 use super::store::Store;
 use crate::command::execute::Env;
 use crate::command::operation::transaction::{NextChunk, Nothing};
-use crate::command::operation::{Encode, Program, hash, list, set, sorted_set, stream};
+use crate::command::operation::{Encode, Program};
 use crate::command::tx::{Chunks, Context, Interrupt, Stop};
 use crate::encoding::part::{Part, reply_of};
 use crate::{OwnedReply, Read, ReadFailure, Reply, ReplyError};
@@ -42,26 +42,6 @@ struct StreamedReply {
     is_logged: bool,
     /// The suspended run, and the bytes that it has produced.
     run: Cell<Option<(Chunks, u64)>>,
-}
-
-impl Read<'_> {
-    /// Whether a read needs little memory besides its reply, however long that is.
-    #[must_use]
-    pub fn is_streamable(&self) -> bool {
-        let opcodes = [
-            hash::HGetAll::OPCODE,
-            list::LRange::OPCODE,
-            set::SMembers::OPCODE,
-            sorted_set::ZRange::OPCODE,
-            stream::XRange::OPCODE,
-        ];
-        match self {
-            Read::Operation { operation } => {
-                opcodes.iter().any(|opcode| operation.bytes().starts_with(opcode))
-            }
-            read => matches!(read, Read::Get { .. } | Read::GetRange { .. }),
-        }
-    }
 }
 
 impl StreamedReplies {

@@ -519,7 +519,8 @@ fn a_read_that_waits_sees_one_timestamp() {
         Read::MGet { keys },
         Read::Exists { keys },
         Read::Scan { cursor: 0, count: 1_000, pattern: b"", kind },
-        Read::DbSize { cursor: 0, count: 1_000 },
+        // From its start, it could use the counter of the census.
+        Read::DbSize { cursor: 1, count: 1_000 },
         get(&names[7]),
     ];
     for read in reads {

@@ -60,7 +60,7 @@ pub(crate) enum Footprint<'a> {
 
 impl<'a> Command<'a> {
     /// What this command touches.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn footprint(&self) -> Footprint<'a> {
         use crate::{Expire, SetWhen};
         match *self {

@@ -399,3 +399,23 @@ impl<'a> Program<'a> {
         is_keyspace_wide || matches!(self, Self::Operation(operation) if operation.is_transaction_message())
     }
 }
+
+impl Read<'_> {
+    /// Whether a read needs little memory besides its reply, however long that is.
+    #[must_use]
+    pub fn is_streamable(&self) -> bool {
+        let opcodes = [
+            hash::HGetAll::OPCODE,
+            list::LRange::OPCODE,
+            set::SMembers::OPCODE,
+            sorted_set::ZRange::OPCODE,
+            stream::XRange::OPCODE,
+        ];
+        match self {
+            Read::Operation { operation } => {
+                opcodes.iter().any(|opcode| operation.bytes().starts_with(opcode))
+            }
+            read => matches!(read, Read::Get { .. } | Read::GetRange { .. }),
+        }
+    }
+}

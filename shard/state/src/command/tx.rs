@@ -192,6 +192,8 @@ pub(crate) struct Outcome {
     pub update: Option<Box<StateUpdate>>,
     /// The new database map, if it has changed.
     pub databases: Option<DatabaseMap>,
+    /// The work of the program, in bytes.
+    pub work_bytes: usize,
     /// Released when the outcome is dropped.
     _reservation: Option<Reservation>,
 }
@@ -366,8 +368,9 @@ impl Tx {
     fn into_outcome(mut self) -> Outcome {
         self.reservation.iter_mut().for_each(Reservation::end_turn);
         let databases = self.has_swapped.then(|| self.context.databases.clone());
+        let work_bytes = self.processed_bytes + self.element_bytes + self.rows * self.limits.row_work_bytes;
         let Self { overlay: writes, reply, removed, events, update, reservation, .. } = self;
-        Outcome { writes, reply, removed, events, update, databases, _reservation: reservation }
+        Outcome { writes, reply, removed, events, update, databases, work_bytes, _reservation: reservation }
     }
 
     /// Replaces all effects by an error.

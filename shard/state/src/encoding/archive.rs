@@ -76,7 +76,7 @@ impl ArchivedPlace {
     }
 
     /// The key. Slot and hash are computed anew by whoever opens it, so that they cannot be wrong.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn key<'a>(&self, archive: &'a [u8]) -> Result<Key<'a>, Malformed> {
         self.bytes(archive).map(Key::new)
     }

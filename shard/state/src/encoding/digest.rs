@@ -15,6 +15,7 @@ pub struct Digest(pub u128);
 
 impl Digest {
     /// Adds a version of a row.
+    #[inline(always)]
     pub fn add(&mut self, key: &[u8], at: Timestamp, cell: Cell<'_>) {
         let seed = xxh3_64_with_seed(key, at.0);
         let hash = match cell {

@@ -183,6 +183,7 @@ impl<'a> Row<'a> {
     }
 
     /// Replaces the content of `cell` by this row.
+    #[inline(always)]
     pub fn encode(&self, cell: &mut Vec<u8>) {
         self.encode_head(cell);
         cell.extend_from_slice(self.value);

@@ -21,6 +21,7 @@ fn simple(text: &str) -> Value {
 #[test]
 fn writes_to_small_keys_share_a_round() {
     runs_in_rounds("RPUSH l a", "RPUSH l b; LTRIM l 0 0", &[Value::Int(2), simple("OK")]);
+    runs_in_rounds("PING", "ZADD z 1 a; ZREMRANGEBYSCORE z 0 2", &[1, 1].map(Value::Int));
     runs_in_rounds("SET s v", "GETSET s v", &[text("v")]);
 }
 
@@ -42,16 +43,21 @@ fn reads_of_pending_writes_share_a_round() {
     runs_in_rounds("PING", "HSET h f v; HGET h f; DEL h", &[Value::Int(1), text("v"), Value::Int(1)]);
 }
 
+/// Each case with each number of steps between the first client and the second.
+fn after_each_step<const N: usize>(cases: [&str; N]) -> impl Iterator<Item = (&str, u32)> {
+    cases.into_iter().flat_map(|case| (1..4).map(move |steps| (case, steps)))
+}
+
 /// T15: the applied list has an element, which a write in the log is about to take.
 #[test]
 fn a_blocking_pop_waits_if_an_earlier_round_takes_its_element() {
-    for (setup, taker) in [("RPUSH l x", "LPOP l"), ("RPUSH l x", "DEL l"), ("RPUSH l x", "PEXPIREAT l 1")] {
+    for (taker, steps) in after_each_step(["LPOP l", "DEL l", "PEXPIREAT l 1"]) {
         let (mut cluster, first) = one_core(seed(741));
         let second = cluster.connect(0, 0);
-        pipeline(&mut cluster, second, setup);
+        pipeline(&mut cluster, second, "RPUSH l x");
         super::super::leadership::slow_disk(&mut cluster, 0, 20);
         send(&mut cluster, first, taker);
-        cluster.run_until(2, |_| false);
+        (0..steps).for_each(|_| _ = cluster.step());
         send(&mut cluster, second, "BLPOP l 0; SET after 1");
         replies(&mut cluster, first, 1);
         cluster.run_until(200, |_| false);
@@ -81,13 +87,13 @@ fn a_blocking_pop_does_not_overtake_a_waiting_one() {
 /// T15: the applied string is short, and a write in the log makes it too long for a reply.
 #[test]
 fn no_write_follows_a_take_of_a_key_that_an_earlier_round_grows() {
-    for take in ["GETDEL long", "MULTI; GETDEL long; EXEC"] {
+    for (take, steps) in after_each_step(["GETDEL long", "MULTI; GETDEL long; EXEC"]) {
         let (mut cluster, grower) = one_core(seed(743));
         let taker = cluster.connect(0, 0);
         pipeline(&mut cluster, taker, "SET long x");
         super::super::leadership::slow_disk(&mut cluster, 0, 20);
         send(&mut cluster, grower, &format!("SETRANGE long {} x", 65 << 20));
-        cluster.run_until(2, |_| false);
+        (0..steps).for_each(|_| _ = cluster.step());
         let found = format!("{:?}", pipeline(&mut cluster, taker, &format!("SET first 1; {take}; DEL long")));
         assert!(found.contains("TOOLONG") && found.contains("TRYAGAIN"), "{take}: {found}");
         assert_eq!(pipeline(&mut cluster, taker, "EXISTS first long"), [Value::Int(2)]);
@@ -95,15 +101,12 @@ fn no_write_follows_a_take_of_a_key_that_an_earlier_round_grows() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
 fn a_forecast_that_misses_earlier_rounds_is_caught() {
     for test in [
-        a_blocking_pop_waits_if_an_earlier_round_takes_its_element,
-        no_write_follows_a_take_of_a_key_that_an_earlier_round_grows,
+        "nodes::rounds::forecasts::a_blocking_pop_waits_if_an_earlier_round_takes_its_element",
+        "nodes::rounds::forecasts::no_write_follows_a_take_of_a_key_that_an_earlier_round_grows",
     ] {
-        let with_bug = std::thread::spawn(move || {
-            pinion_io::planted::plant("forecast-misses-earlier-rounds");
-            test();
-        });
-        assert!(with_bug.join().is_err());
+        pinion_io::planted::assert_caught("forecast-misses-earlier-rounds", &[test]);
     }
 }

@@ -231,6 +231,8 @@ fn dbsize_reads_no_rows_while_writes_find_their_keys_in_memory() {
 #[test]
 fn dbsize_reads_only_what_has_changed() {
     let mut world = large("key");
+    // The pool cannot tell whether this key exists, so the counter is lost.
+    world.set(0, &names("key", 0..1), None);
     let blocks_for = |world: &mut World, expected| {
         let before = world.blocks_read();
         assert_eq!(world.dbsize(0), expected);

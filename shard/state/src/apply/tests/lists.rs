@@ -43,6 +43,9 @@ fn array<'e>(elements: impl ExactSizeIterator<Item = &'e Vec<u8>>) -> Vec<u8> {
 
 fn operate(replica: &mut Replica, operation: &OperationBuf) -> OwnedReply {
     let (mut builder, index) = (BatchBuilder::default(), replica.next_index().0);
+    if !operation.as_operation().writes() && !operation.as_operation().is_block() {
+        return replica.read_at(&operation.as_operation().as_read(), replica.apply.published().0, 0);
+    }
     builder.push_operation(operation.as_operation());
     replica.submit(committed(index, 10 * index, 0, builder, Kind::Operations)).remove(0)
 }
@@ -334,7 +337,7 @@ fn operations_in_the_middle_touch_one_path() {
     operate(&mut replica, &push(End::Right, &numbers(50_000)));
     replica.flush();
     let before = replica.apply.metrics().fetched;
-    operate(&mut replica, &LRange { key, start: 25_000, stop: 25_099 }.encode());
+    operate(&mut replica, &block(&[LRange { key, start: 25_000, stop: 25_099 }.encode()]));
     let fetched = replica.apply.metrics().fetched - before;
     assert!((3..=6).contains(&fetched), "{fetched} rows");
     for operation in [

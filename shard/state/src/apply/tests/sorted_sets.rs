@@ -32,7 +32,11 @@ fn key() -> Key<'static> {
 fn run(replica: &mut Replica, operation: &OperationBuf) -> Vec<String> {
     let (mut builder, index) = (BatchBuilder::default(), replica.next_index().0);
     builder.push_operation(operation.as_operation());
-    let bytes = match replica.submit(committed(index, 100 * index, 0, builder, Kind::Operations)).remove(0) {
+    let reply = match operation.as_operation() {
+        read if !read.writes() => replica.read_at(&read.as_read(), replica.apply.published().0, 0),
+        _ => replica.submit(committed(index, 100 * index, 0, builder, Kind::Operations)).remove(0),
+    };
+    let bytes = match reply {
         OwnedReply::Nested(bytes) => bytes,
         OwnedReply::Plain(Reply::Int(number)) => return vec![number.to_string()],
         reply => panic!("{reply:?}"),
@@ -248,6 +252,35 @@ fn a_queue_writes_few_bytes_and_frees_its_pages() {
         assert!(writes(&replica, &pop(None)).len() <= 6);
     }
     assert_eq!(element_rows(&mut replica).len(), 2, "one member and one leaf are left");
+}
+
+#[test]
+fn the_estimate_of_a_replay_counts_work_that_writes_nothing() {
+    let (mut replica, absent) = (Replica::open(4), numbered(100..1_100));
+    run(&mut replica, &zadd(0, &numbered(0..100)));
+    let before = replica.apply.tree().active_replay_nanos();
+    let members = absent.iter().map(|(_, member)| &member[..]);
+    let removal = ZRem { key: key(), members: Sequence::pack(members, &mut Vec::new()) }.encode();
+    assert_eq!(run(&mut replica, &removal), ["0"]);
+    assert!(replica.apply.tree().active_replay_nanos() > before + 100_000);
+}
+
+#[test]
+fn scattered_removals_merge_the_leaves() {
+    let (mut replica, mut entries) = (Replica::open(4), numbered(0..5_000));
+    run(&mut replica, &zadd(0, &entries));
+    fastrand::Rng::with_seed(1).shuffle(&mut entries);
+    for removed in entries.split_off(200).chunks(100) {
+        let members = removed.iter().map(|(_, member)| &member[..]);
+        let removal = ZRem { key: key(), members: Sequence::pack(members, &mut Vec::new()) }.encode();
+        assert_eq!(run(&mut replica, &removal), ["100"]);
+    }
+    // Without merges, most of the 157 leaves would keep a member.
+    let pages = element_rows(&mut replica).len() - entries.len();
+    assert!(pages < 35, "{pages} pages");
+    entries.sort();
+    let pop = ZPop { key: key(), is_max: false, count: Some(200) }.encode();
+    assert_eq!(run(&mut replica, &pop), listed(entries.iter()));
 }
 
 #[test]

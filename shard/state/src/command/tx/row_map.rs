@@ -67,7 +67,7 @@ impl<V> RowMap<V> {
 
     /// Makes room for about this many rows.
     pub fn reserve(&mut self, rows: usize) {
-        let rows = rows.min(RECENT_ROWS_MAX / 8);
+        let rows = rows.min(RECENT_ROWS_MAX.div_ceil(8));
         if rows > FEW_ROWS {
             self.recent.reserve(rows);
             self.names.reserve(rows * (FIRST_NAMES_BYTES / FEW_ROWS));
@@ -122,6 +122,10 @@ impl<V> RowMap<V> {
         });
         self.names.extend_from_slice(row);
         if self.recent.len() > FEW_ROWS || !self.index.is_empty() {
+            if self.index.len() == self.index.capacity() {
+                // Growing fourfold saves most of the rehashing.
+                self.index.reserve(3 * self.recent.len(), |&at| self.recent[at].hash);
+            }
             for at in self.index.len()..self.recent.len() {
                 self.index.insert_unique(self.recent[at].hash, at, |&at| self.recent[at].hash);
             }

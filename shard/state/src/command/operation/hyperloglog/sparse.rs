@@ -80,20 +80,36 @@ pub(super) fn put_run(out: &mut Vec<u8>, value: u8, len: usize) {
     }
 }
 
+/// The run of a register, the number of its registers before that one, and the offset of the previous run.
+fn locate(sketch: &[u8], mut before: usize) -> Option<(Run, usize, usize)> {
+    const STRIDE: usize = 16;
+    let (mut at, mut previous) = (HEADER_BYTES, HEADER_BYTES);
+    loop {
+        // Nearly all runs of a long sketch have one byte, so vector instructions can add up their lengths.
+        if let Some(bytes) = sketch.get(at..)?.first_chunk::<STRIDE>() {
+            let lens = bytes.map(|byte| byte & if byte < 0x80 { 0x7f } else { 3 });
+            let registers = usize::from(lens.iter().map(|&len| u16::from(len)).sum::<u16>()) + bytes.len();
+            if registers <= before && lens.iter().fold(0, |all, len| all | len) < 0x40 {
+                (before, previous, at) = (before - registers, at + bytes.len() - 1, at + bytes.len());
+                continue;
+            }
+        }
+        for _ in 0..STRIDE {
+            let run = run_at(sketch, at).filter(|run| run.extent.end <= sketch.len())?;
+            if before < run.len {
+                return Some((run, before, previous));
+            }
+            (before, previous, at) = (before - run.len, at, run.extent.end);
+        }
+    }
+}
+
 /// Raises a register to `value` if it is lower.
 pub(super) fn raise(sketch: &mut Vec<u8>, index: usize, value: u8) -> Result<Raised, Corrupted> {
     if value > VALUE_MAX {
         return Ok(Raised::NeedsDense);
     }
-    let (mut before, mut previous) = (index, HEADER_BYTES);
-    let run = runs(sketch).find(|run| {
-        let is_hit = before < run.len;
-        if !is_hit {
-            (before, previous) = (before - run.len, run.extent.start);
-        }
-        is_hit
-    });
-    let run = run.filter(|run| run.extent.end <= sketch.len()).ok_or(Corrupted)?;
+    let (run, before, previous) = locate(sketch, index).ok_or(Corrupted)?;
     if run.value >= value {
         return Ok(Raised::Unchanged);
     }

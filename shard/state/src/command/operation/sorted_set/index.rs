@@ -23,7 +23,7 @@
 //! form a *run*, whose order only the tails show. The invariants treat the keys of a run as equal, and
 //! a run may span children. No search by key looks inside a run: it is searched and changed by rank.
 //!
-//! A page is freed when it is empty. Pages are never merged.
+//! A page is freed when it is empty. From exec level 3 on, a sparse leaf merges with a sibling. Branches never merge.
 
 use std::ops::Range;
 
@@ -33,6 +33,7 @@ use super::score::SCORE_BYTES;
 use crate::command::operation::dictionary::{Name, PREFIX_BYTES, inconsistent};
 use crate::command::operation::varint::take_item;
 use crate::command::tx::{Done, Elements, Tx};
+use crate::limits::ExecLimits;
 
 pub(super) const PAGE_ROW: u8 = 1;
 pub(super) const COUNTS_ROW: u8 = 2;
@@ -354,14 +355,21 @@ impl Index {
         if is_in_run(key) {
             return Box::pin(self.seek_in_run(tx, key, is_new)).await;
         }
-        // A pop has just read its key at one end of the leaf.
-        if let Some(Node { page, .. }) =
-            self.path.get(self.height).filter(|leaf| !is_new && leaf.page.len() > 0)
-            && let Some(index) = [0, page.len() - 1].into_iter().find(|&index| page.item(index) == key)
+        // The changes of a command come in order, so most belong to the leaf of the previous one.
+        if let Some(Node { page, .. }) = self.path.get(self.height).filter(|leaf| leaf.page.len() > 0)
+            && !is_less(key, page.item(0))
         {
-            return Ok(index);
+            if !is_less(page.item(page.len() - 1), key) {
+                return Ok(page.position(key));
+            } else if self.is_at_last_leaf() {
+                return Ok(page.len());
+            }
         }
         self.seek(tx, Target::Key(key)).await.map(|()| self.path[self.height].page.position(key))
+    }
+
+    fn is_at_last_leaf(&self) -> bool {
+        self.path[..self.height].iter().all(|branch| branch.child + 1 == branch.len())
     }
 
     /// The index of a rank in the leaf at the end of the path.
@@ -400,8 +408,7 @@ impl Index {
         let leaf = &mut self.path[self.height].page;
         leaf.insert(index, key);
         // Keys that arrive in order, as in a queue, leave full pages.
-        let is_last = index + 1 == leaf.len()
-            && self.path[..self.height].iter().all(|branch| branch.child + 1 == branch.len());
+        let is_last = index + 1 == leaf.len() && self.is_at_last_leaf();
         self.count_change(1);
         while let Some(mut left) = self.path.pop_if(|node| node.is_overfull(tx.limits().leaf_members)) {
             if left.counts.is_some() {
@@ -439,6 +446,9 @@ impl Index {
     pub async fn remove_loaded(&mut self, tx: &mut Tx, rank: u64) -> Done {
         self.path[self.height].page.remove((rank - self.leaf_rank) as usize);
         self.count_change(-1);
+        if let Some(sibling) = self.sibling_to_merge(tx.limits()) {
+            Box::pin(self.merge_leaf(tx, sibling)).await?;
+        }
         while self.path.len() > 1
             && let Some(empty) = self.path.pop_if(|node| node.len() == 0)
         {
@@ -458,6 +468,48 @@ impl Index {
             (self.root, self.height) = (self.path[0].id, self.height - 1);
         }
         Ok(())
+    }
+
+    /// If the leaf at the end of the path is at most a third full, a sibling with which it would be three quarters full
+    /// at most. The counts decide, so a queue with full pages reads no sibling.
+    fn sibling_to_merge(&self, limits: &ExecLimits) -> Option<usize> {
+        let [.., Node { counts: Some(counts), child, .. }, leaf] = &self.path[..] else { return None };
+        let (len, bytes) = (leaf.page.len(), leaf.page.bytes().len());
+        let holds = |[parts, whole]: [usize; 2], keys: usize| {
+            let (keys, has_few) = (keys * whole, keys * whole <= limits.leaf_members * parts);
+            keys * bytes <= LEAF_BYTES_MAX[usize::from(has_few)] * parts * len
+        };
+        if !limits.merges_leaves || len == 0 || !holds([1, 3], len) {
+            return None;
+        }
+        let mut siblings = counts.iter().enumerate().take(child + 2).skip(child.saturating_sub(1));
+        let fits = |(index, count): &(usize, u64)| index != child && holds([3, 4], len + *count as usize);
+        siblings.find(fits).map(|(index, _)| index)
+    }
+
+    /// Merges the leaf at the end of the path with a sibling, unless that has much longer keys. The left one stays.
+    async fn merge_leaf(&mut self, tx: &mut Tx, sibling: usize) -> Done {
+        let parent = &self.path[self.height - 1];
+        let (child, id) = (parent.child, items_of(parent.page.bytes()).nth(sibling));
+        let (&id, mut other) = (id.and_then(<[u8]>::first_chunk).ok_or_else(inconsistent)?, Vec::new());
+        tx.with_element(&self.elements, &row_name(PAGE_ROW, id), &mut |cell| other = cell.to_vec()).await?;
+        let [.., parent, leaf] = &mut self.path[..] else { unreachable!("the leaf has a sibling") };
+        let mut pair = [(leaf.id, leaf.page.bytes()), (id, &other[..])];
+        pair.rotate_left(usize::from(sibling < child));
+        let [(id, left), (right_id, right)] = pair;
+        let page = Page::decode(&[left, right].concat(), SCORE_BYTES).filter(|_| !other.is_empty());
+        let merged =
+            Node { id, page: page.ok_or_else(inconsistent)?, is_page_changed: true, ..Node::default() };
+        if merged.is_overfull(tx.limits().leaf_members) {
+            return Ok(());
+        }
+        let left = child.min(sibling);
+        self.leaf_rank -= if sibling < child { (merged.len() - leaf.len()) as u64 } else { 0 };
+        parent.change_children()?;
+        parent.page.remove(left + 1);
+        parent.counts().edit(|all| _ = all.splice(left..=left + 1, [merged.total()]));
+        (parent.child, *leaf) = (left, merged);
+        tx.delete_element(&self.elements, &row_name(PAGE_ROW, right_id))
     }
 
     fn delete_counts(&self, tx: &mut Tx, node: &Node) -> Done {
