@@ -1,7 +1,6 @@
 //! Reuses the large blocks that a core has freed last.
 //!
-//! The C library returns them to the kernel. The next one then faults all its pages in, which takes five times as long
-//! as filling it.
+//! The C library returns them to the kernel. The next one then faults all its pages in.
 #![expect(unsafe_code, reason = "an allocator is unsafe to implement")]
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -170,7 +170,7 @@ fn reply_point(tx: &mut Tx, point: Point) -> Done {
         .try_for_each(|degrees| tx.reply(Part::Double(degrees_text(degrees).as_bytes())))
 }
 
-/// Degrees, rounded to 17 decimals, without trailing zeros. Integers are ten times as fast as the formatter of floats.
+/// Degrees, rounded to 17 decimals, without trailing zeros. Integers avoid the slow exact formatter of floats.
 fn degrees_text(degrees: f64) -> String {
     const SCALE: u128 = 10_u128.pow(17);
     let bits = degrees.abs().to_bits();
